@@ -1,6 +1,8 @@
 //! Initialises, repairs, moves and upgrades the nodes of a cluster, and reports their status.
 //!
 //! The methods of [`Cluster`] find its groups of nodes. The modules do the work, on one group at a time.
+//!
+//! [`Limits`] and [`InitOptions`] are the options of an operator who initialises a cluster or changes its limits.
 
 mod admissions;
 mod initialising;
@@ -150,9 +152,9 @@ impl Cluster {
         Move::new(self.clone(), new.clone())
     }
 
-    /// Brings all nodes to the current format, and a single server to format 5, with their settings, held locks, permits,
-    /// tokens and guards. It is safe to call this while clients run, by several processes at once, and again after a crash. If
-    /// the future is dropped, the next call continues.
+    /// Brings all nodes to the current format, and a single server to format 5, with their settings, held locks,
+    /// permits, tokens and guards. It is safe to call this while clients run, by several processes at once, and again
+    /// after a crash. If the future is dropped, the next call continues.
     ///
     /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
     /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
@@ -281,8 +283,7 @@ impl Cluster {
     }
 }
 
-//~ The methods of a cluster for the proxy and its commands. The modules `internal` and `testing` export them.
-
+// The proxy and its commands use these methods. The modules `internal` and `testing` export them.
 impl Cluster {
     /// The present status of each node. Like each client, this guards nodes that may have lost data.
     pub(crate) async fn status(&self) -> Vec<NodeStatus> {
@@ -376,8 +377,6 @@ impl Cluster {
     }
 }
 
-//~ The options of an operator who initialises a cluster or changes its limits.
-
 /// The limits of a cluster. Those that are not set keep their values, or get their defaults in a new cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
@@ -444,8 +443,8 @@ impl InitOptions {
         self
     }
 
-    /// The format of the nodes. A single server gets 5, or 4 while a client of 0.10.0 is connected. With both, its holders
-    /// keep their locks if it loses its data. All other clusters have 3.
+    /// The format of the nodes. A single server gets 5, or 4 while a client of 0.10.0 is connected. With both, its
+    /// holders keep their locks if it loses its data. All other clusters have 3.
     pub fn format(mut self, value: u32) -> Self {
         self.format = Some(value);
         self
@@ -453,8 +452,8 @@ impl InitOptions {
 
     /// States that no lock has ever been held on these servers, so that the cluster begins without the pause.
     ///
-    /// **Servers that have lost their data look like new ones**, and would grant locks that are still held. So a program
-    /// that initialises them at each start must not set this, except in tests.
+    /// **Servers that have lost their data look like new ones**, and would grant locks that are still held. So a
+    /// program that initialises them at each start must not set this, except in tests.
     pub fn new_servers(mut self, value: bool) -> Self {
         self.new_servers = value;
         self
@@ -466,8 +465,9 @@ impl InitOptions {
         self
     }
 
-    /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most
-    /// as many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the primaries, and at least 4.
+    /// The number of groups in a Redis Cluster, up to 256. It can't change later, and the load spreads over at most as
+    /// many primaries as all groups have nodes. The default is 2 for three primaries; otherwise two thirds of the
+    /// primaries, and at least 4.
     pub fn groups(mut self, value: usize) -> Self {
         self.groups = Some(value);
         self

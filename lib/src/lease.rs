@@ -131,7 +131,8 @@ pub trait Lease: Send + Sync + fmt::Debug {
     }
 
     /// Completes when a handler of [`Lease::on_lost`] would be called: at the next loss, or at once if the last term
-    /// was lost. A release is not a loss. In the leases of this crate, a handler that blocks delays it only by a moment.
+    /// was lost. A release is not a loss. In the leases of this crate, a handler that blocks delays it only by a
+    /// moment.
     fn lost(&self) -> Pin<Box<dyn Future<Output = LossReason> + Send + '_>> {
         let (sender, mut losses) = tokio::sync::mpsc::channel(1);
         let subscription = self.on_lost(Box::new(move |reason| _ = sender.try_send(reason)));
@@ -165,14 +166,12 @@ where
 #[doc = include_str!("../../docs/guides/recipes.md")]
 struct Manual;
 
-//~ Errors of leases. They distinguish an unknown outcome from a refused request.
-
 type BackendError = Arc<dyn std::error::Error + Send + Sync>;
 
 /// Why an operation on a lease failed. If another owner holds the lease, that is a result and not an
 /// error.
 ///
-/// Its `Debug` output is the message.
+/// Its `Debug` output is the message. The variants distinguish an unknown outcome from a refused request.
 #[derive(Clone, derive_more::Display)]
 #[non_exhaustive]
 pub enum LeaseError {
@@ -227,8 +226,6 @@ impl LeaseError {
         Self::Refused { cause }
     }
 }
-
-//~ Fencing tokens of leases: strings in the order of the terms.
 
 /// A fencing token. Of two terms of one lease, the later one has the greater token, compared byte
 /// by byte. Tokens of different leases or backends can't be compared.

@@ -1,5 +1,8 @@
 //! The audit log: one line of JSON for each event of a lock. `docs/reference/metrics.md` has its format.
 //!
+//! [`AuditLog`] hands each [`Entry`] to a [`LogFile`], whose thread writes it to the [`Target`]. [`Holders`] remembers
+//! to whom this proxy has granted locks.
+//!
 //! Invariant: a line has no owner id and no API key, and is one line whatever the names and notes contain.
 
 use std::collections::HashSet;
@@ -114,10 +117,6 @@ fn now() -> String {
     format!("{:.3}", timestamp::at(time))
 }
 
-//~ Appends lines to a [`Target`] on a thread of its own, so that a full or slow disk delays no lock.
-//~
-//~ Invariant: no line is lost or held up without a warning. A second thread warns while the first one is blocked.
-
 /// So many bytes may wait for the file. Further lines are lost.
 const MOST_WAITING: usize = 16 << 20;
 /// Lines are collected for this long after a write, since waking the thread costs more than a line.
@@ -127,28 +126,11 @@ const FLUSH_WITHIN: Duration = Duration::from_secs(1);
 /// A write that takes this long causes a warning.
 const BLOCKED_AFTER: Duration = Duration::from_secs(3);
 
-/// Its threads end with the process.
+/// Appends lines to a [`Target`] on a thread of its own, so that a full or slow disk delays no lock. Its threads end
+/// with the process.
+///
+/// Invariant: no line is lost or held up without a warning. A second thread warns while the first one is blocked.
 struct LogFile(Arc<Shared>);
-
-struct Shared {
-    path: PathBuf,
-    warn: fn(&str),
-    queue: Mutex<Queue>,
-    has_lines: Condvar,
-    has_begun: Condvar,
-    is_written: Condvar,
-}
-
-#[derive(Default)]
-struct Queue {
-    text: String,
-    /// The lines that had no room.
-    dropped: usize,
-    /// The number of the write that is under way.
-    writing: Option<u64>,
-    /// Whether a flush has waited in vain.
-    is_given_up: bool,
-}
 
 impl LogFile {
     fn open(path: &Path, warn: fn(&str)) -> io::Result<Self> {
@@ -190,6 +172,15 @@ impl LogFile {
             self.0.warn("takes no lines, so the last ones are lost. Check its disk, or the reader of its pipe");
         }
     }
+}
+
+struct Shared {
+    path: PathBuf,
+    warn: fn(&str),
+    queue: Mutex<Queue>,
+    has_lines: Condvar,
+    has_begun: Condvar,
+    is_written: Condvar,
 }
 
 impl Shared {
@@ -249,6 +240,17 @@ impl Shared {
     }
 }
 
+#[derive(Default)]
+struct Queue {
+    text: String,
+    /// The lines that had no room.
+    dropped: usize,
+    /// The number of the write that is under way.
+    writing: Option<u64>,
+    /// Whether a flush has waited in vain.
+    is_given_up: bool,
+}
+
 /// The line that stands for those that are lost; empty if there are none.
 fn notice_of(lost: usize) -> String {
     if lost == 0 {
@@ -258,51 +260,11 @@ fn notice_of(lost: usize) -> String {
     format!("{{\"time\":\"{time}\",\"event\":\"lines_lost\",\"count\":{lost}}}\n")
 }
 
-//~ Remembers to whom this proxy has granted or extended a lock, until the release.
-//~
-//~ Clients also release a lock that they may have got, such as after an aborted wait. Unless the nodes have that lock,
-//~ they can't tell such a release from the late one of a holder.
-//~
-//~ Invariant: memory is bounded, also if no lock is ever released.
-
-/// A holder is remembered until at least this many later ones have not released their locks here.
-const REMEMBERED: usize = 50_000;
-
-/// An identity, a key and an owner id.
-pub(crate) type Holder<'a> = (&'a str, &'a str, &'a str);
-
-#[derive(Default)]
-pub(crate) struct Holders {
-    hasher: RandomState,
-    /// The hashes of the later holders, and those of the earlier ones.
-    hashes: Mutex<[HashSet<u64>; 2]>,
-}
-
-impl Holders {
-    pub(crate) fn add(&self, holder: Holder<'_>) {
-        let hash = self.hasher.hash_one(holder);
-        let [later, earlier] = &mut *self.hashes.lock();
-        if later.len() >= REMEMBERED {
-            std::mem::swap(later, earlier);
-            later.clear();
-        }
-        later.insert(hash);
-    }
-
-    /// Returns whether the holder was remembered.
-    pub(crate) fn remove(&self, holder: Holder<'_>) -> bool {
-        let hash = self.hasher.hash_one(holder);
-        let [later, earlier] = &mut *self.hashes.lock();
-        later.remove(&hash) | earlier.remove(&hash)
-    }
-}
-
-//~ Writes lines to a file, a named pipe or standard output. Each write may block.
-//~
-//~ Invariant: a line never continues half a line, as a full disk leaves it.
-
 const STANDARD_OUTPUT: &str = "-";
 
+/// Writes lines to a file, a named pipe or standard output. Each write may block.
+///
+/// Invariant: a line never continues half a line, as a full disk leaves it.
 struct Target {
     path: PathBuf,
     /// A named pipe stays open, since its reader takes a close for the end. A file is opened for each write, so that it
@@ -405,6 +367,44 @@ fn ends_within_line(path: &Path) -> io::Result<bool> {
         file.read_at(&mut last, position)?;
     }
     Ok(last != *b"\n")
+}
+
+/// A holder is remembered until at least this many later ones have not released their locks here.
+const REMEMBERED: usize = 50_000;
+
+/// An identity, a key and an owner id.
+pub(crate) type Holder<'a> = (&'a str, &'a str, &'a str);
+
+/// Remembers to whom this proxy has granted or extended a lock, until the release.
+///
+/// Clients also release a lock that they may have got, such as after an aborted wait. Unless the nodes have that lock,
+/// they can't tell such a release from the late one of a holder.
+///
+/// Invariant: memory is bounded, also if no lock is ever released.
+#[derive(Default)]
+pub(crate) struct Holders {
+    hasher: RandomState,
+    /// The hashes of the later holders, and those of the earlier ones.
+    hashes: Mutex<[HashSet<u64>; 2]>,
+}
+
+impl Holders {
+    pub(crate) fn add(&self, holder: Holder<'_>) {
+        let hash = self.hasher.hash_one(holder);
+        let [later, earlier] = &mut *self.hashes.lock();
+        if later.len() >= REMEMBERED {
+            std::mem::swap(later, earlier);
+            later.clear();
+        }
+        later.insert(hash);
+    }
+
+    /// Returns whether the holder was remembered.
+    pub(crate) fn remove(&self, holder: Holder<'_>) -> bool {
+        let hash = self.hasher.hash_one(holder);
+        let [later, earlier] = &mut *self.hashes.lock();
+        later.remove(&hash) | earlier.remove(&hash)
+    }
 }
 
 #[cfg(test)]

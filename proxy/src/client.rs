@@ -1,6 +1,9 @@
 //! The lock client of the commands. It uses the Redis nodes directly, through the library, or a proxy. The
 //! requests, responses and errors are those of the HTTP API in both cases.
 //!
+//! [`LockClient`] is the client for one lock, and [`ListClient`] lists locks. The last functions notice that a command
+//! under `everlock lock` waits for a lock that is held for it.
+//!
 //! Invariant: a validity never ends later than on the nodes. The clock also counts the time during which
 //! the machine is suspended.
 
@@ -65,6 +68,73 @@ pub(crate) struct Lock {
     pub(crate) owner: Owner,
 }
 
+impl Lock {
+    /// All keys of the lock.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
+    }
+
+    /// Whether several owners can hold the lock.
+    fn is_shared(&self) -> bool {
+        self.permits.is_some_and(|permits| permits > 1)
+    }
+
+    /// The fields that all requests for the lock have.
+    fn request(&self) -> Value {
+        let mut body = json!({
+            "key": self.key,
+            "also": self.also,
+            "permits": self.permits.filter(|permits| *permits < MAX_PERMITS),
+            "shared": self.permits == Some(MAX_PERMITS),
+            "uuid": self.owner.uuid.as_str(),
+        });
+        if let Some(step) = self.owner.step() {
+            body["step"] = step.into();
+        }
+        body
+    }
+
+    /// The fields of [`Lock::request`], and the minimum hold that the nodes keep, unless it is zero.
+    fn request_with(&self, min_hold: Duration) -> Value {
+        let mut body = self.request();
+        if !min_hold.is_zero() {
+            body["minHold"] = json!(millis(min_hold));
+        }
+        body
+    }
+
+    /// The body of a release.
+    fn release_request(&self, min_hold: Duration, run: Option<RunEnd>) -> Value {
+        let mut body = self.request_with(min_hold);
+        if let Some(RunEnd { job, outcome }) = run {
+            add_schedule(&mut body, job);
+            body["minHold"] = json!(millis(min_hold));
+            body["outcome"] = json!(outcome.name());
+            body["exitCode"] = json!(outcome.exit_code());
+            body["reason"] = json!(outcome.reason().map(StopReason::name));
+        }
+        body
+    }
+
+    /// Keeps the step and the receipt of a grant for later requests, and prepares the response for the user.
+    fn record_grant(&self, granted: &mut AcquireResponse, earlier_attempts: u64) {
+        let all = earlier_attempts + u64::from(granted.lock_acquisition_attempts.unwrap_or(0));
+        granted.lock_acquisition_attempts = Some(all.try_into().unwrap_or(u32::MAX));
+        self.owner.set_step(granted.step.clone());
+        self.owner.receipt.replace(granted.receipt.clone());
+        self.remove_prefix(granted);
+    }
+
+    /// Removes the client's prefix from the keys in a response.
+    fn remove_prefix(&self, granted: &mut AcquireResponse) {
+        if let Some(tokens) = &mut granted.fencing_tokens {
+            let own = std::mem::take(tokens).into_iter();
+            let own = own.filter_map(|(key, token)| Some((key.get(self.prefix..)?.into(), token)));
+            *tokens = own.collect();
+        }
+    }
+}
+
 pub(crate) struct Options {
     pub(crate) lease: Duration,
     /// Whether a shorter lease will do if this one is not allowed. A lock that is renewed may also get a longer one.
@@ -77,6 +147,36 @@ pub(crate) struct Options {
     /// How long to wait while another owner holds the lock.
     pub(crate) wait: Duration,
     pub(crate) retry: RetryArgs,
+}
+
+impl Options {
+    /// The body of a request to acquire the lock. Without a lease, the proxy uses its own default.
+    fn request(&self, lock: &Lock, lease: Option<Duration>, wait: Duration) -> Value {
+        let mut body = lock.request();
+        body["lease"] = json!(lease.map(millis));
+        if self.is_default_lease && self.is_renewed {
+            body["leaseUpTo"] = json!(millis(LONGEST_MAX_LEASE));
+        }
+        body["wait"] = json!(millis(wait));
+        body["retryDelay"] = json!(millis(self.retry.retry_delay));
+        body["retryJitter"] = json!(millis(self.retry.retry_jitter));
+        body["fifo"] = json!(self.retry.fifo);
+        body["exclusive"] = json!(self.retry.exclusive);
+        if let Some(take) = self.retry.take {
+            body["take"] = json!(take);
+        }
+        if let Some(field) = self.retry.conversion {
+            body[field] = json!(true);
+        }
+        if !self.min_hold.is_zero() {
+            body["minHold"] = json!(millis_up(self.min_hold));
+        }
+        if let Some(job) = self.job {
+            add_schedule(&mut body, job);
+            body["standby"] = json!(lock.owner.is_standby.get());
+        }
+        body
+    }
 }
 
 #[derive(Args)]
@@ -123,36 +223,6 @@ impl RetryArgs {
     /// Counts the time that it took to connect as a part of the patience.
     pub(crate) fn use_patience(&mut self, used: Duration) {
         self.patience = self.patience.map(|patience| patience.saturating_sub(used));
-    }
-}
-
-impl Options {
-    /// The body of a request to acquire the lock. Without a lease, the proxy uses its own default.
-    fn request(&self, lock: &Lock, lease: Option<Duration>, wait: Duration) -> Value {
-        let mut body = lock.request();
-        body["lease"] = json!(lease.map(millis));
-        if self.is_default_lease && self.is_renewed {
-            body["leaseUpTo"] = json!(millis(LONGEST_MAX_LEASE));
-        }
-        body["wait"] = json!(millis(wait));
-        body["retryDelay"] = json!(millis(self.retry.retry_delay));
-        body["retryJitter"] = json!(millis(self.retry.retry_jitter));
-        body["fifo"] = json!(self.retry.fifo);
-        body["exclusive"] = json!(self.retry.exclusive);
-        if let Some(take) = self.retry.take {
-            body["take"] = json!(take);
-        }
-        if let Some(field) = self.retry.conversion {
-            body[field] = json!(true);
-        }
-        if !self.min_hold.is_zero() {
-            body["minHold"] = json!(millis_up(self.min_hold));
-        }
-        if let Some(job) = self.job {
-            add_schedule(&mut body, job);
-            body["standby"] = json!(lock.owner.is_standby.get());
-        }
-        body
     }
 }
 
@@ -311,8 +381,8 @@ impl LockClient {
         self.finish(Duration::ZERO, None).await
     }
 
-    /// Releases the lock, which stays for the rest of a minimum hold that the nodes keep. If it is that of a job, the end
-    /// of its `run` is recorded first.
+    /// Releases the lock, which stays for the rest of a minimum hold that the nodes keep. If it is that of a job, the
+    /// end of its `run` is recorded first.
     pub(crate) async fn finish(&self, min_hold: Duration, run: Option<RunEnd>) -> Result<()> {
         match &self.backend {
             Backend::Nodes(redlock) => nodes::release(redlock, &self.lock, min_hold, run).await,
@@ -351,118 +421,7 @@ impl LockClient {
             Backend::Proxy(_) => {}
         }
     }
-}
 
-impl Lock {
-    /// All keys of the lock.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
-    }
-
-    /// Whether several owners can hold the lock.
-    fn is_shared(&self) -> bool {
-        self.permits.is_some_and(|permits| permits > 1)
-    }
-
-    /// The fields that all requests for the lock have.
-    fn request(&self) -> Value {
-        let mut body = json!({
-            "key": self.key,
-            "also": self.also,
-            "permits": self.permits.filter(|permits| *permits < MAX_PERMITS),
-            "shared": self.permits == Some(MAX_PERMITS),
-            "uuid": self.owner.uuid.as_str(),
-        });
-        if let Some(step) = self.owner.step() {
-            body["step"] = step.into();
-        }
-        body
-    }
-
-    /// The fields of [`Lock::request`], and the minimum hold that the nodes keep, unless it is zero.
-    fn request_with(&self, min_hold: Duration) -> Value {
-        let mut body = self.request();
-        if !min_hold.is_zero() {
-            body["minHold"] = json!(millis(min_hold));
-        }
-        body
-    }
-
-    /// The body of a release.
-    fn release_request(&self, min_hold: Duration, run: Option<RunEnd>) -> Value {
-        let mut body = self.request_with(min_hold);
-        if let Some(RunEnd { job, outcome }) = run {
-            add_schedule(&mut body, job);
-            body["minHold"] = json!(millis(min_hold));
-            body["outcome"] = json!(outcome.name());
-            body["exitCode"] = json!(outcome.exit_code());
-            body["reason"] = json!(outcome.reason().map(StopReason::name));
-        }
-        body
-    }
-
-    /// Keeps the step and the receipt of a grant for later requests, and prepares the response for the user.
-    fn record_grant(&self, granted: &mut AcquireResponse, earlier_attempts: u64) {
-        let all = earlier_attempts + u64::from(granted.lock_acquisition_attempts.unwrap_or(0));
-        granted.lock_acquisition_attempts = Some(all.try_into().unwrap_or(u32::MAX));
-        self.owner.set_step(granted.step.clone());
-        self.owner.receipt.replace(granted.receipt.clone());
-        self.remove_prefix(granted);
-    }
-
-    /// Removes the client's prefix from the keys in a response.
-    fn remove_prefix(&self, granted: &mut AcquireResponse) {
-        if let Some(tokens) = &mut granted.fencing_tokens {
-            let own = std::mem::take(tokens).into_iter();
-            let own = own.filter_map(|(key, token)| Some((key.get(self.prefix..)?.into(), token)));
-            *tokens = own.collect();
-        }
-    }
-}
-
-//~ Lists locks, revokes them and releases them by force, on the nodes or through a proxy.
-
-/// The client for all locks whose keys have a prefix.
-pub(crate) struct ListClient {
-    backend: Backend,
-    /// The beginning of the keys in the HTTP API, with the client's prefix.
-    start: String,
-    /// The length of the client's prefix in each key.
-    prefix: usize,
-    pub(crate) with_leftovers: bool,
-}
-
-impl ListClient {
-    /// One page, with the keys as other commands take them.
-    pub(crate) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
-        match &self.backend {
-            Backend::Nodes(redlock) => {
-                let page = if self.with_leftovers {
-                    redlock.list_with_leftovers(&self.start, cursor).await
-                } else {
-                    redlock.list(&self.start, cursor).await
-                };
-                match page {
-                    Ok(page) => Ok(ListResponse::of(page, self.prefix)),
-                    Err(error) => Err(match of_failed_list(redlock, &error).await {
-                        Some(message) => Failure::from(error).with("message", message),
-                        None => error.into(),
-                    }),
-                }
-            }
-            Backend::Proxy(proxy) => {
-                let body = json!({"prefix": self.start, "cursor": cursor, "leftovers": self.with_leftovers});
-                let mut page: ListResponse = proxy.ask(Operation::List, &body).await?;
-                for lock in &mut page.locks {
-                    lock.key = lock.key.get(self.prefix..).unwrap_or_default().to_owned();
-                }
-                Ok(page)
-            }
-        }
-    }
-}
-
-impl LockClient {
     /// Sends one request, since a second one could revoke a later holder.
     pub(crate) async fn revoke(&self, acquisition: Option<Acquisition>) -> Result<RevokeResponse> {
         let key = self.lock.key.as_str();
@@ -523,11 +482,11 @@ impl LockClient {
     }
 }
 
-//~ Repeats a release while its response has a later step, on the nodes or through a proxy.
-
 /// How often a release is repeated with the step of its response.
 const MAX_LATER_STEPS: usize = 4;
 
+/// Repeats a release while its response has a later step, on the nodes or through a proxy.
+///
 /// `release` gets the step of its last response, and returns its outcome and the step to follow. The first success
 /// stands, since the repetitions after it only end what a minority of nodes has kept.
 async fn follow_steps<S>(
@@ -542,7 +501,47 @@ async fn follow_steps<S>(
     outcome
 }
 
-//~ Notices that a command under `everlock lock` waits for a lock that is held for it.
+/// The client for all locks whose keys have a prefix.
+pub(crate) struct ListClient {
+    backend: Backend,
+    /// The beginning of the keys in the HTTP API, with the client's prefix.
+    start: String,
+    /// The length of the client's prefix in each key.
+    prefix: usize,
+    pub(crate) with_leftovers: bool,
+}
+
+impl ListClient {
+    /// One page, with the keys as other commands take them.
+    pub(crate) async fn page(&self, cursor: Option<&str>) -> Result<ListResponse> {
+        match &self.backend {
+            Backend::Nodes(redlock) => {
+                let page = if self.with_leftovers {
+                    redlock.list_with_leftovers(&self.start, cursor).await
+                } else {
+                    redlock.list(&self.start, cursor).await
+                };
+                match page {
+                    Ok(page) => Ok(ListResponse::of(page, self.prefix)),
+                    Err(error) => Err(match of_failed_list(redlock, &error).await {
+                        Some(message) => Failure::from(error).with("message", message),
+                        None => error.into(),
+                    }),
+                }
+            }
+            Backend::Proxy(proxy) => {
+                let body = json!({"prefix": self.start, "cursor": cursor, "leftovers": self.with_leftovers});
+                let mut page: ListResponse = proxy.ask(Operation::List, &body).await?;
+                for lock in &mut page.locks {
+                    lock.key = lock.key.get(self.prefix..).unwrap_or_default().to_owned();
+                }
+                Ok(page)
+            }
+        }
+    }
+}
+
+// These functions notice that a command under `everlock lock` waits for a lock that is held for it.
 
 /// Lists the locks of all `everlock lock` around a process. It has hashes, since a variable has a size limit.
 pub(crate) const VARIABLE: &str = "EVERLOCK_ENCLOSING";

@@ -71,9 +71,7 @@ fn is_name(name: &str) -> bool {
     is_word(name, b"_-")
 }
 
-//~ The client of a request: its identity, its limits, and the namespaces of its locks.
-
-/// The client of a request.
+/// The client of a request: its identity, its limits, and the namespaces of its locks.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     /// The identity in the API key.
@@ -82,15 +80,6 @@ pub(crate) struct Caller {
     pub(crate) licence: Option<Arc<Licence>>,
     /// Whether the identity may be Polar's `user_id`, which the first release put into API keys.
     has_user_id: bool,
-}
-
-/// The identities under which a client's locks are stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Namespaces {
-    /// All API keys of the licence have the client's identity, or there is no licence.
-    One,
-    /// API keys of the licence may have Polar's `customer_id` or its `user_id`, which differ.
-    Two { customer: Identity, user: Identity },
 }
 
 impl Caller {
@@ -137,6 +126,15 @@ impl Caller {
             _ => Namespaces::One,
         }
     }
+}
+
+/// The identities under which a client's locks are stored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Namespaces {
+    /// All API keys of the licence have the client's identity, or there is no licence.
+    One,
+    /// API keys of the licence may have Polar's `customer_id` or its `user_id`, which differ.
+    Two { customer: Identity, user: Identity },
 }
 
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! It keeps totals for the busiest keys, and the advisor's samples for the busiest groups of keys. It does not
 //! know the requests of other proxies. Without an admin listener it records nothing.
 //!
+//! [`Insights`] guards the `Recording`. For `/events`, that has the `Activity` of the last minute and the last
+//! `Troubles`. `LongWaits` joins the requests of one wait before they are recorded.
+//!
 //! Invariant: memory is bounded, whatever clients send. Each request locks one mutex, for a few
 //! microseconds on average.
 
@@ -45,6 +48,12 @@ const HALVE_EVERY: Duration = Duration::from_mins(5);
 /// The keys in a report.
 const REPORTED_KEYS: usize = 20;
 
+const SECONDS: u64 = 60;
+
+const MAX_TROUBLES: usize = 100;
+/// An event that is repeated within this time is listed once, with a count.
+const REPEATED_WITHIN_MS: u64 = 30_000;
+
 /// An identity and a key.
 type Name = (Arc<str>, Arc<str>);
 
@@ -52,143 +61,7 @@ type Name = (Arc<str>, Arc<str>);
 #[derive(Debug, Default)]
 pub struct Insights(Option<Mutex<Recording>>);
 
-#[derive(Debug)]
-struct Recording {
-    load: Window,
-    keys: Busiest<Name, Box<Key>>,
-    long_waits: LongWaits,
-    groups: Groups,
-    activity: Activity,
-    troubles: Troubles,
-    /// When the counts were last halved.
-    halved: Moment,
-    /// The start of each acquire that has not ended, by its number.
-    waiting: BTreeMap<u64, Moment>,
-    /// The acquires that have not ended, by key. Each has the time of the first release since its start.
-    waiters: HashMap<Name, BTreeMap<u64, Option<Moment>>>,
-    /// Those of them that continue a long wait: the key, the start of the whole wait, and the number.
-    continued: BTreeSet<(Name, Moment, u64)>,
-    next_number: u64,
-}
-
-/// The records of a busy key.
-#[derive(Debug)]
-struct Key {
-    window: Window,
-    counts: AcquireCounts,
-    occupancy: Occupancy,
-}
-
-impl Key {
-    /// Records that the key has been held for this time, until `now`.
-    fn occupy(&mut self, held: Duration, now: Moment) {
-        let from = (now - held).max(self.window.start(now));
-        self.window.occupy(self.occupancy.add(from, now), now);
-    }
-}
-
-/// The response to `/insights`.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct InsightsReport {
-    version: &'static str,
-    /// Acquires that have not ended.
-    pub waiting: usize,
-    /// How long the oldest of them has waited, in milliseconds.
-    pub longest_wait_ms: u64,
-    /// All requests of the last minute.
-    pub load: KeySamples,
-    /// The busiest keys.
-    pub keys: Vec<BusyKey>,
-}
-
-/// A key, and the requests for it.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct BusyKey {
-    /// The identity of the clients.
-    pub identity: String,
-    /// The key, as clients send it.
-    pub key: String,
-    /// Acquires that have not ended.
-    pub waiting: usize,
-    /// The requests.
-    #[serde(flatten)]
-    pub samples: KeySamples,
-}
-
-/// How an acquire ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
-    Acquired,
-    Contended,
-    Unavailable,
-    Cancelled,
-    /// A limit has refused it, with status 429.
-    Overloaded,
-    /// It was refused for another reason before its first attempt, such as a wrong field or API key.
-    Rejected,
-}
-
-/// An acquire in progress. Dropping this records its end.
-#[derive(Debug)]
-pub(crate) struct PendingAcquire<'a> {
-    state: &'a Mutex<Recording>,
-    number: u64,
-    name: Name,
-    grant_id: u64,
-    setting: Setting,
-    attempts: AttemptCounter,
-    /// The earlier requests of the same wait.
-    earlier: Option<Box<EndedAcquire>>,
-    pub(crate) outcome: Outcome,
-}
-
-#[derive(Debug)]
-struct EndedAcquire {
-    outcome: Outcome,
-    setting: Setting,
-    attempts: u32,
-    took: Duration,
-    /// The time from its start to the first release of the lock through this proxy.
-    free_after: Option<Duration>,
-    /// The acquires in progress for its key, including itself.
-    waiters: usize,
-    grant_id: u64,
-}
-
-impl Drop for PendingAcquire<'_> {
-    fn drop(&mut self) {
-        let state = &mut *self.state.lock();
-        let now = SystemClock.now();
-        let (Some(since), Some(waiters)) =
-            (state.waiting.remove(&self.number), state.waiters.get_mut(&self.name))
-        else {
-            return;
-        };
-        let freed = waiters.remove(&self.number).flatten();
-        if let Some(earlier) = &self.earlier {
-            state.continued.remove(&(self.name.clone(), since - earlier.took, self.number));
-        }
-        let end = EndedAcquire {
-            outcome: self.outcome,
-            setting: self.setting,
-            attempts: self.attempts.made(),
-            took: now.saturating_since(since),
-            free_after: freed.map(|freed| freed.saturating_since(since)),
-            waiters: waiters.len() + 1,
-            grant_id: self.grant_id,
-        };
-        if waiters.is_empty() {
-            state.waiters.remove(&self.name);
-        }
-        state.activity.acquire_ended(&self.name.0, &end, now);
-        let end = end.after(self.earlier.as_deref());
-        if let Some(end) = state.long_waits.pause(&self.name, end, now) {
-            state.acquire_ended(&self.name, &end, now);
-        }
-    }
-}
-
+// These methods record acquires and holds, and report them for `/insights`.
 impl Insights {
     /// Records from now on.
     pub fn on() -> Arc<Self> {
@@ -379,6 +252,101 @@ impl Insights {
     }
 }
 
+// This method reports the recent requests, for `/events`.
+impl Insights {
+    /// The recent requests; `None` if nothing is recorded.
+    pub(crate) fn recent(&self) -> Option<Recent> {
+        let state = &mut *self.0.as_ref()?.lock();
+        let now = SystemClock.now();
+        state.end_long_waits(now);
+        let keys = state.keys.highest(REPORTED_KEYS, |weight, _| weight).into_iter();
+        let keys = keys.map(|(name, weight, key)| HotKey {
+            identity: name.0.to_string(),
+            key: name.1.to_string(),
+            weight,
+            waiting: state.waiters.get(name).map_or(0, BTreeMap::len),
+            counts: key.counts,
+        });
+        let identities = state.activity.identities.sorted().into_iter().take(REPORTED_KEYS);
+        let usage = identities
+            .map(|(name, _, counts)| Usage { identity: name.to_string(), counts: *counts });
+        let oldest = state.waiting.values().next();
+        Some(Recent {
+            hot_keys: keys.collect(),
+            usage: usage.collect(),
+            minute: state.activity.minute(now),
+            waiters: state.waiting.len(),
+            oldest_waiter_ms: oldest.map(|since| millis(now.saturating_since(*since))),
+            keys_replaced: state.keys.replaced,
+            troubles: state.troubles.newest(),
+        })
+    }
+}
+
+// These methods keep the troubles and the latency of each node, for `/events`.
+impl Insights {
+    pub(crate) fn trouble(&self, kind: TroubleKind, about: &str, what: &str) {
+        if let Some(state) = &self.0 {
+            state.lock().troubles.add(kind, about.to_owned(), what.to_owned());
+        }
+    }
+
+    pub(crate) fn latency(&self, node: &str) -> Option<Duration> {
+        self.0.as_ref()?.lock().troubles.latencies.get(&NodeId::new(node)).copied()
+    }
+
+    /// Records the change of a node's state, or its response to a health check. Other events are ignored.
+    pub(crate) fn node_event(&self, event: &Event<'_>) {
+        let Some(state) = &self.0 else { return };
+        let (node, kind, what) = match event {
+            Event::NodeUp { node, .. } => (node, TroubleKind::NodeUp, "is up again".to_owned()),
+            Event::NodeDown { node, fault, .. } => (node, TroubleKind::NodeDown, fault.to_string()),
+            Event::NodeGuarded { node, cause, .. } => {
+                let why = cause.map_or_default(|cause| format!(": {cause}"));
+                (node, TroubleKind::NodeGuarded, format!("waits before it votes{why}"))
+            }
+            Event::Rebuilt { node, locks, .. } => (
+                node,
+                TroubleKind::NodeUp,
+                format!("was rebuilt with {locks} locks, and votes again"),
+            ),
+            Event::RebuildFailed { node, fault, .. } => {
+                let what = format!("could not be rebuilt: {fault}");
+                return self.trouble(TroubleKind::RebuildFailed, node.as_str(), &what);
+            }
+            Event::Answered { node, vote: Vote::Pong | Vote::Guarded { .. }, took, .. } => {
+                state.lock().troubles.latencies.insert((*node).clone(), *took);
+                return;
+            }
+            _ => return,
+        };
+        let troubles = &mut state.lock().troubles;
+        let before = troubles.nodes.insert((*node).clone(), kind);
+        if before.unwrap_or(TroubleKind::NodeUp) != kind {
+            troubles.add(kind, node.to_string(), what);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Recording {
+    load: Window,
+    keys: Busiest<Name, Box<Key>>,
+    long_waits: LongWaits,
+    groups: Groups,
+    activity: Activity,
+    troubles: Troubles,
+    /// When the counts were last halved.
+    halved: Moment,
+    /// The start of each acquire that has not ended, by its number.
+    waiting: BTreeMap<u64, Moment>,
+    /// The acquires that have not ended, by key. Each has the time of the first release since its start.
+    waiters: HashMap<Name, BTreeMap<u64, Option<Moment>>>,
+    /// Those of them that continue a long wait: the key, the start of the whole wait, and the number.
+    continued: BTreeSet<(Name, Moment, u64)>,
+    next_number: u64,
+}
+
 impl Recording {
     /// Records the waits that were not continued.
     fn end_long_waits(&mut self, now: Moment) {
@@ -433,9 +401,137 @@ impl Recording {
     }
 }
 
-//~ Counts the acquires of the last minute by second, and those of the busiest identities, for `/events`.
+/// The records of a busy key.
+#[derive(Debug)]
+struct Key {
+    window: Window,
+    counts: AcquireCounts,
+    occupancy: Occupancy,
+}
 
-const SECONDS: u64 = 60;
+impl Key {
+    /// Records that the key has been held for this time, until `now`.
+    fn occupy(&mut self, held: Duration, now: Moment) {
+        let from = (now - held).max(self.window.start(now));
+        self.window.occupy(self.occupancy.add(from, now), now);
+    }
+}
+
+/// The response to `/insights`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct InsightsReport {
+    version: &'static str,
+    /// Acquires that have not ended.
+    pub waiting: usize,
+    /// How long the oldest of them has waited, in milliseconds.
+    pub longest_wait_ms: u64,
+    /// All requests of the last minute.
+    pub load: KeySamples,
+    /// The busiest keys.
+    pub keys: Vec<BusyKey>,
+}
+
+/// A key, and the requests for it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BusyKey {
+    /// The identity of the clients.
+    pub identity: String,
+    /// The key, as clients send it.
+    pub key: String,
+    /// Acquires that have not ended.
+    pub waiting: usize,
+    /// The requests.
+    #[serde(flatten)]
+    pub samples: KeySamples,
+}
+
+/// How an acquire ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Acquired,
+    Contended,
+    Unavailable,
+    Cancelled,
+    /// A limit has refused it, with status 429.
+    Overloaded,
+    /// It was refused for another reason before its first attempt, such as a wrong field or API key.
+    Rejected,
+}
+
+/// An acquire in progress. Dropping this records its end.
+#[derive(Debug)]
+pub(crate) struct PendingAcquire<'a> {
+    state: &'a Mutex<Recording>,
+    number: u64,
+    name: Name,
+    grant_id: u64,
+    setting: Setting,
+    attempts: AttemptCounter,
+    /// The earlier requests of the same wait.
+    earlier: Option<Box<EndedAcquire>>,
+    pub(crate) outcome: Outcome,
+}
+
+impl Drop for PendingAcquire<'_> {
+    fn drop(&mut self) {
+        let state = &mut *self.state.lock();
+        let now = SystemClock.now();
+        let (Some(since), Some(waiters)) =
+            (state.waiting.remove(&self.number), state.waiters.get_mut(&self.name))
+        else {
+            return;
+        };
+        let freed = waiters.remove(&self.number).flatten();
+        if let Some(earlier) = &self.earlier {
+            state.continued.remove(&(self.name.clone(), since - earlier.took, self.number));
+        }
+        let end = EndedAcquire {
+            outcome: self.outcome,
+            setting: self.setting,
+            attempts: self.attempts.made(),
+            took: now.saturating_since(since),
+            free_after: freed.map(|freed| freed.saturating_since(since)),
+            waiters: waiters.len() + 1,
+            grant_id: self.grant_id,
+        };
+        if waiters.is_empty() {
+            state.waiters.remove(&self.name);
+        }
+        state.activity.acquire_ended(&self.name.0, &end, now);
+        let end = end.after(self.earlier.as_deref());
+        if let Some(end) = state.long_waits.pause(&self.name, end, now) {
+            state.acquire_ended(&self.name, &end, now);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct EndedAcquire {
+    outcome: Outcome,
+    setting: Setting,
+    attempts: u32,
+    took: Duration,
+    /// The time from its start to the first release of the lock through this proxy.
+    free_after: Option<Duration>,
+    /// The acquires in progress for its key, including itself.
+    waiters: usize,
+    grant_id: u64,
+}
+
+impl EndedAcquire {
+    /// This request and the earlier ones of its wait, as one acquire.
+    fn after(self, earlier: Option<&Self>) -> Self {
+        let Some(earlier) = earlier else { return self };
+        Self {
+            attempts: earlier.attempts.saturating_add(self.attempts),
+            took: earlier.took + self.took,
+            free_after: earlier.free_after.or_else(|| Some(earlier.took + self.free_after?)),
+            waiters: earlier.waiters.max(self.waiters),
+            ..self
+        }
+    }
+}
 
 /// Acquires by their outcome, and their attempts.
 #[derive(Clone, Copy, Debug, Default, derive_more::AddAssign, Serialize)]
@@ -467,42 +563,12 @@ impl AcquireCounts {
     }
 }
 
+/// Counts the acquires of the last minute by second, and those of the busiest identities, for `/events`.
 #[derive(Debug)]
 struct Activity {
     /// The seconds in which an acquire ended, the oldest first.
     seconds: VecDeque<Second>,
     identities: Busiest<Arc<str>, AcquireCounts>,
-}
-
-#[derive(Debug, Default)]
-struct Second {
-    number: u64,
-    acquires: u64,
-    counts: AcquireCounts,
-    /// The durations of the acquires that got their lock, in microseconds.
-    took: Histogram,
-}
-
-/// The last 60 whole seconds.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Minute {
-    counts: AcquireCounts,
-    /// For each second, the oldest first.
-    acquires: Vec<u64>,
-    /// The details of each second, the oldest first, for the charts of the console.
-    seconds: Vec<ChartPoint>,
-    p50_micros: Option<u64>,
-    p99_micros: Option<u64>,
-}
-
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct ChartPoint {
-    #[serde(flatten)]
-    counts: AcquireCounts,
-    p50_micros: Option<u64>,
-    p99_micros: Option<u64>,
 }
 
 impl Activity {
@@ -553,6 +619,37 @@ impl Activity {
     }
 }
 
+#[derive(Debug, Default)]
+struct Second {
+    number: u64,
+    acquires: u64,
+    counts: AcquireCounts,
+    /// The durations of the acquires that got their lock, in microseconds.
+    took: Histogram,
+}
+
+/// The last 60 whole seconds.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Minute {
+    counts: AcquireCounts,
+    /// For each second, the oldest first.
+    acquires: Vec<u64>,
+    /// The details of each second, the oldest first, for the charts of the console.
+    seconds: Vec<ChartPoint>,
+    p50_micros: Option<u64>,
+    p99_micros: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ChartPoint {
+    #[serde(flatten)]
+    counts: AcquireCounts,
+    p50_micros: Option<u64>,
+    p99_micros: Option<u64>,
+}
+
 fn second_of(moment: Moment) -> u64 {
     moment.saturating_since(Moment::default()).as_secs()
 }
@@ -591,42 +688,6 @@ struct Usage {
     counts: AcquireCounts,
 }
 
-impl Insights {
-    /// The recent requests; `None` if nothing is recorded.
-    pub(crate) fn recent(&self) -> Option<Recent> {
-        let state = &mut *self.0.as_ref()?.lock();
-        let now = SystemClock.now();
-        state.end_long_waits(now);
-        let keys = state.keys.highest(REPORTED_KEYS, |weight, _| weight).into_iter();
-        let keys = keys.map(|(name, weight, key)| HotKey {
-            identity: name.0.to_string(),
-            key: name.1.to_string(),
-            weight,
-            waiting: state.waiters.get(name).map_or(0, BTreeMap::len),
-            counts: key.counts,
-        });
-        let identities = state.activity.identities.sorted().into_iter().take(REPORTED_KEYS);
-        let usage = identities
-            .map(|(name, _, counts)| Usage { identity: name.to_string(), counts: *counts });
-        let oldest = state.waiting.values().next();
-        Some(Recent {
-            hot_keys: keys.collect(),
-            usage: usage.collect(),
-            minute: state.activity.minute(now),
-            waiters: state.waiting.len(),
-            oldest_waiter_ms: oldest.map(|since| millis(now.saturating_since(*since))),
-            keys_replaced: state.keys.replaced,
-            troubles: state.troubles.newest(),
-        })
-    }
-}
-
-//~ Keeps the last events that operators may want to know, and the latency of each node, for `/events`.
-
-const MAX_TROUBLES: usize = 100;
-/// An event that is repeated within this time is listed once, with a count.
-const REPEATED_WITHIN_MS: u64 = 30_000;
-
 #[derive(Clone, Debug, Serialize)]
 struct Trouble {
     /// Its last occurrence, in milliseconds since 1970.
@@ -654,6 +715,7 @@ pub(crate) enum TroubleKind {
     Revoked,
 }
 
+/// Keeps the last events that operators may want to know, and the latency of each node, for `/events`.
 #[derive(Debug, Default)]
 struct Troubles {
     /// The newest first.
@@ -685,62 +747,17 @@ impl Troubles {
     }
 }
 
-impl Insights {
-    pub(crate) fn trouble(&self, kind: TroubleKind, about: &str, what: &str) {
-        if let Some(state) = &self.0 {
-            state.lock().troubles.add(kind, about.to_owned(), what.to_owned());
-        }
-    }
-
-    pub(crate) fn latency(&self, node: &str) -> Option<Duration> {
-        self.0.as_ref()?.lock().troubles.latencies.get(&NodeId::new(node)).copied()
-    }
-
-    /// Records the change of a node's state, or its response to a health check. Other events are ignored.
-    pub(crate) fn node_event(&self, event: &Event<'_>) {
-        let Some(state) = &self.0 else { return };
-        let (node, kind, what) = match event {
-            Event::NodeUp { node, .. } => (node, TroubleKind::NodeUp, "is up again".to_owned()),
-            Event::NodeDown { node, fault, .. } => (node, TroubleKind::NodeDown, fault.to_string()),
-            Event::NodeGuarded { node, cause, .. } => {
-                let why = cause.map_or_default(|cause| format!(": {cause}"));
-                (node, TroubleKind::NodeGuarded, format!("waits before it votes{why}"))
-            }
-            Event::Rebuilt { node, locks, .. } => (
-                node,
-                TroubleKind::NodeUp,
-                format!("was rebuilt with {locks} locks, and votes again"),
-            ),
-            Event::RebuildFailed { node, fault, .. } => {
-                let what = format!("could not be rebuilt: {fault}");
-                return self.trouble(TroubleKind::RebuildFailed, node.as_str(), &what);
-            }
-            Event::Answered { node, vote: Vote::Pong | Vote::Guarded { .. }, took, .. } => {
-                state.lock().troubles.latencies.insert((*node).clone(), *took);
-                return;
-            }
-            _ => return,
-        };
-        let troubles = &mut state.lock().troubles;
-        let before = troubles.nodes.insert((*node).clone(), kind);
-        if before.unwrap_or(TroubleKind::NodeUp) != kind {
-            troubles.add(kind, node.to_string(), what);
-        }
-    }
-}
-
-//~ Joins the requests of one long wait. The commands and the SDK split a wait into requests with one uuid, and all but
-//~ the last of these end as contended.
-//~
-//~ Invariant: each request is recorded once, alone or as a part of a later one.
-
 /// A shorter request is no part of a long wait.
 const SHORTEST_PART: Duration = Duration::from_millis(500);
 /// A waiter that has sent no further request within this time has given up.
 const CONTINUED_WITHIN: Duration = Duration::from_secs(3);
 const MAX_PAUSED: usize = 10_000;
 
-/// The requests that have ended as contended, and that their waiters may continue.
+/// The requests that have ended as contended, and that their waiters may continue. This joins the requests of one long
+/// wait. The commands and the SDK split a wait into requests with one uuid, and all but the last of these end as
+/// contended.
+///
+/// Invariant: each request is recorded once, alone or as a part of a later one.
 #[derive(Debug, Default)]
 struct LongWaits {
     /// By their end, and the hash of name and owner.
@@ -772,20 +789,6 @@ impl LongWaits {
         let (name, end) = first.filter(|first| first.key().0 + CONTINUED_WITHIN <= now)?.remove();
         self.ends.remove(&end.grant_id);
         Some((name, end))
-    }
-}
-
-impl EndedAcquire {
-    /// This request and the earlier ones of its wait, as one acquire.
-    fn after(self, earlier: Option<&Self>) -> Self {
-        let Some(earlier) = earlier else { return self };
-        Self {
-            attempts: earlier.attempts.saturating_add(self.attempts),
-            took: earlier.took + self.took,
-            free_after: earlier.free_after.or_else(|| Some(earlier.took + self.free_after?)),
-            waiters: earlier.waiters.max(self.waiters),
-            ..self
-        }
     }
 }
 

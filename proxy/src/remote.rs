@@ -1,4 +1,5 @@
-//! The commands' requests to a running proxy: their HTTP clients, and the errors in the responses.
+//! The commands' requests to running proxies: their HTTP clients, the errors in the responses, and the choice of a
+//! proxy.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -69,16 +70,15 @@ pub(crate) fn read_file(flag: &str, path: Option<&PathBuf>) -> Result<Option<Vec
     Ok(content.map_err(|problem| format!("--{flag}: {problem}"))?)
 }
 
-//~ The proxies of a command. It uses one of them until that fails, and then the next.
-//~
-//~ This file only chooses the proxy. Whether a request may be sent again is up to its caller.
-
 /// The timeout of a health check.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(1);
 /// A proxy that waits for a failed node needs about this long to respond.
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// One or more proxies, in the order in which the user has given them.
+/// One or more proxies, in the order in which the user has given them. A command uses one of them until that fails, and
+/// then the next.
+///
+/// This type only chooses the proxy. Whether a request may be sent again is up to its caller.
 pub(crate) struct Endpoints {
     all: Vec<HttpClient>,
     current: Cell<usize>,

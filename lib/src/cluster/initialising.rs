@@ -1,4 +1,4 @@
-//! Initialises new nodes, or finds that they are initialised.
+//! Initialises new nodes, finds that they are initialised, or lets empty servers return to their cluster.
 //!
 //! First, each node gets a *prepared* marker with a nonce. Clients that do this at once agree on
 //! the lowest cluster id, so once all nodes are prepared for one cluster, no client changes them. When two
@@ -268,11 +268,11 @@ pub(crate) fn agree_on_lease(
     Err(ConfigError::out_of_bounds("maximum lease", &wanted, bounds))
 }
 
-//~ Lets empty servers return to a cluster of which fewer than a quorum of nodes are left.
-//~
-//~ They look like new servers in a list that shares one node with another cluster. Both lists would have a quorum.
-//~
-//~ Invariant: without a quorum of members, a server joins only at an address that the cluster has recorded.
+// These functions let empty servers return to a cluster of which fewer than a quorum of nodes are left.
+//
+// They look like new servers in a list that shares one node with another cluster. Both lists would have a quorum.
+//
+// Invariant: without a quorum of members, a server joins only at an address that the cluster has recorded.
 
 /// Guards the empty nodes that may join the cluster of the others. Returns whether there were any.
 pub(crate) async fn rejoin(group: &Cluster, seen: &Admissions) -> bool {

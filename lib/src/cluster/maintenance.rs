@@ -1,7 +1,7 @@
 //! One round of care for the nodes, which every client makes every few seconds.
 //!
-//! It reads all markers and clocks, lets `protocol/members/clock_monitor.rs` and `protocol/members/recovery.rs` decide, and writes their
-//! changes. Failures of a step are ignored: they show in the next round.
+//! It reads all markers and clocks, lets `protocol/members/clock_monitor.rs` and `protocol/members/recovery.rs` decide,
+//! and writes their changes. Failures of a step are ignored: they show in the next round.
 //!
 //! Invariant: a round may be dropped at any await point, and several clients may make one at once.
 

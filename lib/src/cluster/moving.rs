@@ -3,6 +3,9 @@
 //!
 //! `protocol/members/moving.rs` has the markers, and `testing/model/src/moving.rs` checks the order of the steps.
 //!
+//! [`Move`] takes the steps. A [`Survey`] checks all nodes before them, and a [`Side`] is one group of old or new
+//! nodes.
+//!
 //! Invariant: a move may be dropped at any await point. The next one continues it, or copies all locks again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +43,11 @@ const NOT_PREPARED: &str = "the old nodes are unchanged, since the new ones can'
 const INTERRUPTED: &str =
     "the move is not finished, and no locks are granted until it is: repeat it";
 const NOT_ACTIVE: &str = "the locks have moved, but not all new nodes are active: repeat the move";
+
+const NO_SOURCE: &str = "nothing was changed, since a quorum of the old nodes is needed";
+const NO_TARGET: &str = "nothing was changed, since all new nodes must be usable and empty";
+const IN_USE: &str = "it is in use: give an empty server that is not initialised, or another prefix, \
+                      such as ?prefix=new:";
 
 /// A move of a deployment to other nodes, with its limits, held locks, minimum holds, revocations and tokens.
 ///
@@ -127,8 +135,8 @@ impl Move {
         Self { shape: self.shape.group_size(size), ..self }
     }
 
-    /// Whether to move a single node with reclaims although it waits after a loss of data. The new nodes get the rest of
-    /// the wait, and extend no lock meanwhile. By default, such a move is refused.
+    /// Whether to move a single node with reclaims although it waits after a loss of data. The new nodes get the rest
+    /// of the wait, and extend no lock meanwhile. By default, such a move is refused.
     pub fn end_holders(self, ends_holders: bool) -> Self {
         Self { ends_holders, ..self }
     }
@@ -243,6 +251,34 @@ impl Move {
         try_join_all(survey.new.iter_mut().map(|side| complete(side, stage, floor, wait))).await?;
         Ok(locks)
     }
+
+    async fn survey(&self) -> Result<Survey<'_>, ConfigError> {
+        if self.new.slot_groups.is_none() {
+            self.shape.check_shape()?;
+        }
+        let new = match self.new.own_groups().await {
+            Err(ConfigError::NotInitialised) => &[],
+            groups => groups?,
+        };
+        // The new nodes are read first, so no decision is older than their markers.
+        let new = join_all(new.iter().map(Side::read)).await;
+        let old = join_all(self.old.own_groups().await?.iter().map(read_old)).await;
+        let answered: Vec<_> = new.iter().flat_map(|side| side.nodes.iter().flatten()).collect();
+        let next = Continuation::of(&old[0].readings(), &answered);
+        let mut survey = Survey { old, new, next };
+        match survey.next {
+            Continuation::Copy => survey.check().await?,
+            Continuation::Elsewhere => return Err(survey.moved_elsewhere()),
+            Continuation::Decide(_) | Continuation::Activate(_) => return Ok(survey),
+        }
+        if !self.ends_holders {
+            survey.check_holders()?;
+        }
+        if let Some(groups) = &self.new.slot_groups {
+            groups.check_for_move(self.shape, NO_TARGET).await?;
+        }
+        Ok(survey)
+    }
 }
 
 /// Claims the new nodes of a group. Their markers must be those from before the retirement, so that a stalled attempt
@@ -319,71 +355,15 @@ async fn activate(side: &mut Side<'_>, id: &str) -> Result<(), ConfigError> {
     side.require_all(NOT_ACTIVE, |node| node.stage == Stage::Plain)
 }
 
-//~ Reads all nodes before a move, and refuses those with which it could not be finished.
-//~
-//~ Invariant: nothing here writes a marker or a lock to a new node.
-
-const NO_SOURCE: &str = "nothing was changed, since a quorum of the old nodes is needed";
-const NO_TARGET: &str = "nothing was changed, since all new nodes must be usable and empty";
-const IN_USE: &str = "it is in use: give an empty server that is not initialised, or another prefix, \
-                      such as ?prefix=new:";
-
-/// The old and the new nodes, by groups.
+/// The old and the new nodes, by groups. A move reads them all first, and refuses those with which it could not be
+/// finished.
+///
+/// Invariant: neither the survey nor its checks write a marker or a lock to a new node.
 struct Survey<'a> {
     old: Vec<Side<'a>>,
     /// Empty for a Redis Cluster whose slots are not chosen yet.
     new: Vec<Side<'a>>,
     next: Continuation,
-}
-
-impl Move {
-    async fn survey(&self) -> Result<Survey<'_>, ConfigError> {
-        if self.new.slot_groups.is_none() {
-            self.shape.check_shape()?;
-        }
-        let new = match self.new.own_groups().await {
-            Err(ConfigError::NotInitialised) => &[],
-            groups => groups?,
-        };
-        // The new nodes are read first, so no decision is older than their markers.
-        let new = join_all(new.iter().map(Side::read)).await;
-        let old = join_all(self.old.own_groups().await?.iter().map(read_old)).await;
-        let answered: Vec<_> = new.iter().flat_map(|side| side.nodes.iter().flatten()).collect();
-        let next = Continuation::of(&old[0].readings(), &answered);
-        let mut survey = Survey { old, new, next };
-        match survey.next {
-            Continuation::Copy => survey.check().await?,
-            Continuation::Elsewhere => return Err(survey.moved_elsewhere()),
-            Continuation::Decide(_) | Continuation::Activate(_) => return Ok(survey),
-        }
-        if !self.ends_holders {
-            survey.check_holders()?;
-        }
-        if let Some(groups) = &self.new.slot_groups {
-            groups.check_for_move(self.shape, NO_TARGET).await?;
-        }
-        Ok(survey)
-    }
-}
-
-/// Reads an old group. Only its members are left.
-async fn read_old(cluster: &Cluster) -> Side<'_> {
-    let mut side = Side::read(cluster).await;
-    let is_retired = side.nodes.iter().flatten().any(|node| node.stage != Stage::Plain);
-    if !is_retired && OldNodes::of(&side.readings()).is_none_or(|source| !source.wait.is_zero()) {
-        // No client may have looked at the nodes since they were restarted.
-        cluster.members().await;
-        cluster.maintenance.round().await;
-        side = Side::read(cluster).await;
-    }
-    let named = || side.nodes.iter().flatten().filter_map(Staged::cluster);
-    let largest = named().max_by_key(|one| named().filter(|other| other == one).count()).cloned();
-    side.exclude(|node| match node.cluster() {
-        _ if node.is_prepared() => Some(AWAITS_MOVE.to_owned()),
-        None => Some("it is not initialised".to_owned()),
-        Some(own) => mismatch(own, largest.as_ref(), cluster.nodes().len()),
-    });
-    side
 }
 
 impl Survey<'_> {
@@ -504,6 +484,26 @@ impl Survey<'_> {
     }
 }
 
+/// Reads an old group. Only its members are left.
+async fn read_old(cluster: &Cluster) -> Side<'_> {
+    let mut side = Side::read(cluster).await;
+    let is_retired = side.nodes.iter().flatten().any(|node| node.stage != Stage::Plain);
+    if !is_retired && OldNodes::of(&side.readings()).is_none_or(|source| !source.wait.is_zero()) {
+        // No client may have looked at the nodes since they were restarted.
+        cluster.members().await;
+        cluster.maintenance.round().await;
+        side = Side::read(cluster).await;
+    }
+    let named = || side.nodes.iter().flatten().filter_map(Staged::cluster);
+    let largest = named().max_by_key(|one| named().filter(|other| other == one).count()).cloned();
+    side.exclude(|node| match node.cluster() {
+        _ if node.is_prepared() => Some(AWAITS_MOVE.to_owned()),
+        None => Some("it is not initialised".to_owned()),
+        Some(own) => mismatch(own, largest.as_ref(), cluster.nodes().len()),
+    });
+    side
+}
+
 /// Fails unless clients could use a new node, and its user may use the keys of these locks.
 async fn try_node(side: &Side<'_>, node: usize, names: &Arc<[Resource]>) -> Result<(), Fault> {
     if let Some(problem) = side.cluster.prefix_mistake.and_then(PrefixMistake::refusal) {
@@ -531,12 +531,12 @@ fn unsuitable(problem: &str) -> Fault {
     Fault::unsent(FaultKind::Unsuitable, problem)
 }
 
-//~ Retires the old nodes, and gives each new node what a rebuild from them would give it.
-//~
-//~ One witness of each lock is enough, since retired nodes grant and extend nothing. But they still store the values of
-//~ clients that have not noticed the retirement. So recent locks are read again when these rounds have been undone.
-//~
-//~ Invariant: the peers are read only after their retirement, and checked after the last read.
+// These functions retire the old nodes, and give each new node what a rebuild from them would give it.
+//
+// One witness of each lock is enough, since retired nodes grant and extend nothing. But they still store the values of
+// clients that have not noticed the retirement. So recent locks are read again when these rounds have been undone.
+//
+// Invariant: the peers are read only after their retirement, and checked after the last read.
 
 /// The number of locks in one request.
 const PAGE: usize = 500;
@@ -691,12 +691,11 @@ fn changed() -> Fault {
     Fault::unsent(FaultKind::Unsuitable, CHANGED)
 }
 
-//~ One group of old or new nodes: reads and replaces their markers, and lists their locks.
-
 /// Running clients change a marker every few seconds.
 const MAX_TRIES: usize = 8;
 const CHANGED: &str = "it has lost data meanwhile, or another move has changed it";
 
+/// One group of old or new nodes. It reads and replaces their markers, and lists their locks.
 struct Side<'a> {
     cluster: &'a Cluster,
     /// The last reading of each node. A node that has failed is not asked again.

@@ -165,9 +165,9 @@ fn require_settings(
     settings.cloned().ok_or(ConfigError::UnfitNodes { need, nodes })
 }
 
-//~ Compares the locks of nodes that all vote, and rebuilds those that have missed some.
-//~
-//~ Invariant: a node loses its vote for that only while all others vote.
+// These functions compare the locks of nodes that all vote, and rebuild those that have missed some.
+//
+// Invariant: a node loses its vote for that only while all others vote.
 
 /// A request reaches the nodes at different times, so a gap counts only if it is still there after this time.
 const SETTLE_TIME: Duration = crate::protocol::healing::rebuild::SETTLE_TIME;

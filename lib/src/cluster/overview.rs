@@ -1,4 +1,6 @@
-//! The limits of a cluster, and how far each node has recovered from a loss of data.
+//! The limits of a cluster, how far each node has recovered from a loss of data, and the status of each node.
+//!
+//! [`Overview`] has the limits and the recovery, and [`NodeStatus`] has the status.
 
 use std::time::Duration;
 
@@ -28,12 +30,57 @@ pub struct Overview {
     /// How long a node waits after a loss of data if it can't be rebuilt.
     pub recovery_wait: Duration,
     /// How much longer a node waits that loses its data now. After the recovery wait was shortened, earlier leases
-    /// still rely on the old one, and after a failover, an old server may still grant locks. This time runs down to zero.
+    /// still rely on the old one, and after a failover, an old server may still grant locks. This time runs down to
+    /// zero.
     pub extra_wait: Duration,
     /// The nodes, in the order of the configuration, or of the groups of a Redis Cluster.
     pub nodes: Vec<NodeOverview>,
     /// How long clients may count a server that is replaced now.
     discovery_time: Duration,
+}
+
+impl Overview {
+    /// Joins the results of all groups. It fails if any of them has.
+    pub(super) fn of_all(
+        groups: &[Cluster],
+        each: Vec<Result<Self, ConfigError>>,
+    ) -> Result<Self, ConfigError> {
+        let failure = each.iter().find_map(|group| group.clone().err());
+        failure.map_or_else(|| Self::of_any(groups, each), Err)
+    }
+
+    /// Joins the results of all groups. Unless all have failed, the nodes of those that have are away.
+    pub(super) fn of_any(
+        groups: &[Cluster],
+        each: Vec<Result<Self, ConfigError>>,
+    ) -> Result<Self, ConfigError> {
+        let first = each.iter().find(|group| group.is_ok()).unwrap_or(&each[0]).clone()?;
+        let mut all = Self { nodes: Vec::new(), ..first };
+        for (group, (cluster, overview)) in groups.iter().zip(each).enumerate() {
+            let nodes = overview.map_or_else(|error| away(cluster, &error), |it| it.nodes);
+            all.nodes.extend(nodes.into_iter().map(|node| NodeOverview { group, ..node }));
+        }
+        Ok(all)
+    }
+
+    /// How long a node does not vote after a loss of data, if it can't be rebuilt: the recovery wait, and
+    /// the time in which clients may still count its old server.
+    pub fn pause(&self) -> Duration {
+        self.recovery_wait + self.extra_wait + self.discovery_time
+    }
+
+    /// Whether all nodes vote.
+    pub fn is_complete(&self) -> bool {
+        self.nodes.iter().all(|node| node.recovery == Recovery::Votes)
+    }
+
+    /// Whether a quorum of the nodes votes, in each group.
+    pub fn has_quorum(&self) -> bool {
+        self.nodes.chunk_by(|one, next| one.group == next.group).all(|group| {
+            let voting = group.iter().filter(|node| node.recovery == Recovery::Votes);
+            voting.count() >= majority(group.len())
+        })
+    }
 }
 
 /// The recovery of one node.
@@ -48,8 +95,8 @@ pub struct NodeOverview {
     pub format: Option<u32>,
     /// Whether it votes.
     pub recovery: Recovery,
-    /// Whether its server has evicted keys since its start or its last `CONFIG RESETSTAT`, and has a policy that lets it
-    /// evict more. Each eviction takes the node's vote until it is rebuilt, so don't count on such a node.
+    /// Whether its server has evicted keys since its start or its last `CONFIG RESETSTAT`, and has a policy that lets
+    /// it evict more. Each eviction takes the node's vote until it is rebuilt, so don't count on such a node.
     pub evicts: bool,
     /// The last time for which it did not vote, since it may have lost data. `None` until that time is over.
     pub last_wait: Option<LastWait>,
@@ -127,50 +174,6 @@ pub enum Recovery {
     },
     /// It does not answer, or can't be used.
     Away(Fault),
-}
-
-impl Overview {
-    /// Joins the results of all groups. It fails if any of them has.
-    pub(super) fn of_all(
-        groups: &[Cluster],
-        each: Vec<Result<Self, ConfigError>>,
-    ) -> Result<Self, ConfigError> {
-        let failure = each.iter().find_map(|group| group.clone().err());
-        failure.map_or_else(|| Self::of_any(groups, each), Err)
-    }
-
-    /// Joins the results of all groups. Unless all have failed, the nodes of those that have are away.
-    pub(super) fn of_any(
-        groups: &[Cluster],
-        each: Vec<Result<Self, ConfigError>>,
-    ) -> Result<Self, ConfigError> {
-        let first = each.iter().find(|group| group.is_ok()).unwrap_or(&each[0]).clone()?;
-        let mut all = Self { nodes: Vec::new(), ..first };
-        for (group, (cluster, overview)) in groups.iter().zip(each).enumerate() {
-            let nodes = overview.map_or_else(|error| away(cluster, &error), |it| it.nodes);
-            all.nodes.extend(nodes.into_iter().map(|node| NodeOverview { group, ..node }));
-        }
-        Ok(all)
-    }
-
-    /// How long a node does not vote after a loss of data, if it can't be rebuilt: the recovery wait, and
-    /// the time in which clients may still count its old server.
-    pub fn pause(&self) -> Duration {
-        self.recovery_wait + self.extra_wait + self.discovery_time
-    }
-
-    /// Whether all nodes vote.
-    pub fn is_complete(&self) -> bool {
-        self.nodes.iter().all(|node| node.recovery == Recovery::Votes)
-    }
-
-    /// Whether a quorum of the nodes votes, in each group.
-    pub fn has_quorum(&self) -> bool {
-        self.nodes.chunk_by(|one, next| one.group == next.group).all(|group| {
-            let voting = group.iter().filter(|node| node.recovery == Recovery::Votes);
-            voting.count() >= majority(group.len())
-        })
-    }
 }
 
 /// Does [`Cluster::overview`] for one group.
@@ -278,8 +281,6 @@ fn away(group: &Cluster, error: &ConfigError) -> Vec<NodeOverview> {
     });
     nodes.collect()
 }
-
-//~ Reports the status of each node.
 
 /// The status of one node.
 #[derive(Clone, Debug)]

@@ -1,6 +1,9 @@
-//! The groups of a Redis Cluster, and their initialisation.
+//! The groups of a Redis Cluster: their initialisation, their places on the primaries, and the opening of their nodes.
 //!
 //! Each group is a cluster of its own. They only share the layout, which `cluster init` stores first.
+//!
+//! [`SlotGroups`] has the groups. [`Placement`] says where their nodes are, and which slots should move. [`Opener`]
+//! creates the nodes of one group, with the state that they share.
 //!
 //! Invariant: while other groups have data, a group without any is not taken for a new one.
 
@@ -211,8 +214,6 @@ impl SlotGroups {
     }
 }
 
-//~ Where the nodes are in a Redis Cluster, and which slots should move.
-
 /// The primaries of a Redis Cluster, and the slots that are everlock's nodes.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -225,6 +226,41 @@ pub struct Placement {
     pub groups: Vec<Vec<SlotNode>>,
     /// After these moves, no primary has two nodes of a group, as far as there are enough primaries.
     pub moves: Vec<SlotMove>,
+}
+
+impl Placement {
+    /// Reads the layout and the primaries of a Redis Cluster.
+    pub(super) async fn read(groups: &SlotGroups) -> Result<Self, ConfigError> {
+        let stored = groups.find_layout().await?;
+        let is_initialised = stored.is_some();
+        let layout = stored.map_or_else(|| groups.choose(Shape::default()), Ok)?;
+        let map = groups.slots.map();
+        let address = |primary: usize| map.primaries()[primary].to_string();
+        let owners = layout.groups().iter().flatten().filter_map(|tag| map.owner(tag.slot()));
+        let facts = groups.slots.facts(&map).await.into_iter().enumerate();
+        let primaries = facts.map(|(index, primary)| Primary {
+            address: address(index),
+            replicas: primary.facts.as_ref().map_or(0, |it| it.replicas.try_into().unwrap_or(0)),
+            nodes: owners.clone().filter(|owner| *owner == index).count(),
+            facts: primary.facts,
+            requires_full_coverage: primary.requires_full_coverage,
+        });
+        let node =
+            |tag: &Tag| SlotNode { slot: tag.slot(), primary: map.owner(tag.slot()).map(address) };
+        let moves = layout.moves(map.primaries().len(), |slot| map.owner(slot)).into_iter();
+        let moves = moves.map(|PlannedMove { group, slot, from, to }| SlotMove {
+            group,
+            slot,
+            from: address(from),
+            to: address(to),
+        });
+        Ok(Self {
+            is_initialised,
+            primaries: primaries.collect(),
+            groups: layout.groups().iter().map(|tags| tags.iter().map(node).collect()).collect(),
+            moves: moves.collect(),
+        })
+    }
 }
 
 /// A primary of a Redis Cluster.
@@ -266,43 +302,6 @@ pub struct SlotMove {
     /// The address of a primary without a node of this group.
     pub to: String,
 }
-
-impl Placement {
-    /// Reads the layout and the primaries of a Redis Cluster.
-    pub(super) async fn read(groups: &SlotGroups) -> Result<Self, ConfigError> {
-        let stored = groups.find_layout().await?;
-        let is_initialised = stored.is_some();
-        let layout = stored.map_or_else(|| groups.choose(Shape::default()), Ok)?;
-        let map = groups.slots.map();
-        let address = |primary: usize| map.primaries()[primary].to_string();
-        let owners = layout.groups().iter().flatten().filter_map(|tag| map.owner(tag.slot()));
-        let facts = groups.slots.facts(&map).await.into_iter().enumerate();
-        let primaries = facts.map(|(index, primary)| Primary {
-            address: address(index),
-            replicas: primary.facts.as_ref().map_or(0, |it| it.replicas.try_into().unwrap_or(0)),
-            nodes: owners.clone().filter(|owner| *owner == index).count(),
-            facts: primary.facts,
-            requires_full_coverage: primary.requires_full_coverage,
-        });
-        let node =
-            |tag: &Tag| SlotNode { slot: tag.slot(), primary: map.owner(tag.slot()).map(address) };
-        let moves = layout.moves(map.primaries().len(), |slot| map.owner(slot)).into_iter();
-        let moves = moves.map(|PlannedMove { group, slot, from, to }| SlotMove {
-            group,
-            slot,
-            from: address(from),
-            to: address(to),
-        });
-        Ok(Self {
-            is_initialised,
-            primaries: primaries.collect(),
-            groups: layout.groups().iter().map(|tags| tags.iter().map(node).collect()).collect(),
-            moves: moves.collect(),
-        })
-    }
-}
-
-//~ Creates the nodes of one group, with the state that they share.
 
 /// The nodes of one quorum.
 pub(crate) struct OpenedNodes {

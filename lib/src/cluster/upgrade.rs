@@ -1,6 +1,6 @@
 //! Brings nodes of an earlier format to the current one. No other module knows those formats, and clients refuse them.
 //!
-//! All nodes are read first, and [`plan`] decides whether the upgrade may begin. Then all of them are upgraded at
+//! All nodes are read first, and [`decide`] decides whether the upgrade may begin. Then all of them are upgraded at
 //! the same time, which keeps the time without a quorum short.
 //!
 //! Invariant: each node keeps its locks, tokens and guards. So any two quorums still share a node that refuses a
@@ -50,6 +50,13 @@ pub struct Upgrade {
     pub format: u32,
 }
 
+impl Upgrade {
+    /// Whether no node is left for a later upgrade.
+    pub fn is_complete(&self) -> bool {
+        !self.nodes.iter().any(|(_, outcome)| matches!(outcome, NodeUpgrade::Failed(_)))
+    }
+}
+
 /// The outcome of an upgrade for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -72,11 +79,13 @@ pub enum NodeUpgrade {
     Failed(Fault),
 }
 
-impl Upgrade {
-    /// Whether no node is left for a later upgrade.
-    pub fn is_complete(&self) -> bool {
-        !self.nodes.iter().any(|(_, outcome)| matches!(outcome, NodeUpgrade::Failed(_)))
-    }
+/// The data that an upgrade converts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Converted {
+    /// Locks that are held.
+    pub(crate) locks: u64,
+    /// Locks with a highest token.
+    pub(crate) tokens: u64,
 }
 
 /// A node before the upgrade.
@@ -219,15 +228,13 @@ async fn read(node: &dyn Node, connect_time: Duration) -> Result<Found, Fault> {
     Ok(Found { server: Some(server), run_id: facts.run_id, stored, counted, highest, time })
 }
 
-//~ Decides whether an upgrade may begin, and which nodes it leaves out.
-//~
-//~ Invariant: an upgrade begins only if it can reach a quorum of one cluster, and no node has a newer format.
-//~ Otherwise neither the old release nor the new one would have a quorum afterwards.
-
 /// A node with the run id and the content of its server, or with the reason why these are not known.
 type Seen<'a> = (&'a NodeId, Result<(&'a str, &'a Stored), &'a Fault>);
 
-/// Returns the cluster, and the reason for each node that is left out.
+/// Decides whether the upgrade may begin. Returns the cluster, and the reason for each node that is left out.
+///
+/// Invariant: an upgrade begins only if it can reach a quorum of one cluster, and no node has a newer format.
+/// Otherwise neither the old release nor the new one would have a quorum afterwards.
 fn decide(nodes: &[Seen<'_>]) -> Result<(ClusterInfo, Vec<Option<Fault>>), ConfigError> {
     if nodes.is_empty() {
         return Err(ConfigError::NoNodes);
@@ -293,9 +300,9 @@ fn refusal(need: &'static str, nodes: &[Seen<'_>], faults: &[Option<Fault>]) -> 
     ConfigError::UnfitNodes { need, nodes: problems.collect() }
 }
 
-//~ The order of the steps on all nodes. A node that fails in one of them takes no part in the later ones.
-//~
-//~ Invariant: each step reads from the nodes how far an earlier upgrade has got.
+// These functions order the steps on all nodes. A node that fails in one of them takes no part in the later ones.
+//
+// Invariant: each step reads from the nodes how far an earlier upgrade has got.
 
 type Nodes = [Result<Found, Fault>];
 
@@ -451,19 +458,10 @@ async fn convert_permits(nodes: &mut Nodes, all: Markers<'_>) -> Vec<usize> {
     left
 }
 
-//~ Sends commands to a node over a connection of its own, which no check of a client has to admit.
+// These functions send commands to a node over a connection of its own, which no check of a client has to admit.
 
 /// About this many keys are read at once, so that neither the client nor the server needs much memory or time.
 const PAGE: usize = 1_000;
-
-/// The data that an upgrade converts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Converted {
-    /// Locks that are held.
-    pub(crate) locks: u64,
-    /// Locks with a highest token.
-    pub(crate) tokens: u64,
-}
 
 /// The server's clock.
 async fn server_time(connection: &mut Connection) -> Result<WallTime, Fault> {
@@ -501,9 +499,7 @@ async fn last_answer<T: FromRedisValue>(
     decode(connection.send(commands).await?.pop().ok_or_else(unreadable)?)
 }
 
-//~ Reads the marker of a node in any format.
-
-/// The content of a node, by its marker.
+/// The content of a node, by its marker in any format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stored {
     /// It has no marker.

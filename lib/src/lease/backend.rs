@@ -54,8 +54,8 @@ pub trait Backend: Send + Sync + 'static {
         hold: &Self::Hold,
     ) -> impl Future<Output = Result<Option<Moment>, LeaseError>> + Send;
 
-    /// The longest time from the start of one renewal to the start of the next, if the backend needs them more often than
-    /// the options say. By default `None`. A backend that wraps another one must pass this on.
+    /// The longest time from the start of one renewal to the start of the next, if the backend needs them more often
+    /// than the options say. By default `None`. A backend that wraps another one must pass this on.
     fn renew_within(&self) -> Option<Duration> {
         None
     }

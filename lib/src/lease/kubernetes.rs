@@ -245,11 +245,11 @@ impl Backend for KubernetesBackend {
     }
 }
 
-//~ The content of a Lease object, as pure functions.
-//~
-//~ Invariants: each write raises the renewal time, so that other owners notice it. The number of
-//~ transitions never falls, so that tokens rise. It begins at the resource version, and each transition takes a new
-//~ version. So it never exceeds the version, and a new object begins above all transitions of a deleted one.
+// These pure functions read and change the content of a Lease object.
+//
+// Invariants: each write raises the renewal time, so that other owners notice it. The number of
+// transitions never falls, so that tokens rise. It begins at the resource version, and each transition takes a new
+// version. So it never exceeds the version, and a new object begins above all transitions of a deleted one.
 
 /// Begins a term of this owner.
 fn acquired(
@@ -317,14 +317,13 @@ fn seconds(ttl: Duration) -> i32 {
     i32::try_from(ttl.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i32::MAX)
 }
 
-//~ The observations that this process has made of another holder's lease. That holder may have the same owner.
-//~
-//~ Invariant: that lease has expired only when this process has seen it unchanged for its whole duration. The
-//~ times in the object come from another machine's clock, so they only decide whether an acquire waits for that.
-
 /// The time between two reads of a lease that looks abandoned.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// The observations that this process has made of another holder's lease. That holder may have the same owner.
+///
+/// Invariant: that lease has expired only when this process has seen it unchanged for its whole duration. The
+/// times in the object come from another machine's clock, so they only decide whether an acquire waits for that.
 struct RecordSighting {
     spec: LeaseSpec,
     /// The end of the lease, unless the object changes.

@@ -40,64 +40,6 @@ pub struct ManagedLease<B: Backend> {
     origin: Option<Origin>,
 }
 
-struct Shared<B: Backend> {
-    backend: B,
-    options: LeaseOptions,
-    clock: Arc<dyn Clock>,
-    state: Mutex<State>,
-    /// Where the task runs. Its application is the runtime that has created the lease.
-    runner: Runner,
-    /// The tasks of its client, if the watchdog moves them. A renewal needs them, too.
-    client_tasks: Option<Arc<MovableTasks>>,
-    /// That of the thread that has created the lease.
-    scope: Scope,
-}
-
-#[derive(Default)]
-struct State {
-    /// Only the task begins a term.
-    term: Option<Term>,
-    /// Cancelled by the next release. All acquires that were requested before have child tokens.
-    released: CancellationToken,
-    /// How the last term was lost, unless the lease was acquired, denied or released since.
-    lost: Option<LossReason>,
-    /// In the order of subscription.
-    handlers: Vec<Arc<LostHandler>>,
-    /// Cancelled when the handlers for the last loss have returned.
-    handled: Option<CancellationToken>,
-    /// Tells the futures of [`Lease::lost`] of the next loss.
-    next_loss: watch::Sender<Option<LossReason>>,
-}
-
-/// The loss of a term, of which the application has not heard yet.
-struct UnreportedLoss {
-    reason: LossReason,
-    held: Duration,
-    handlers: Vec<Arc<LostHandler>>,
-    waiters: watch::Sender<Option<LossReason>>,
-    /// The lease sends no request until this is dropped.
-    _handled: DropGuard,
-}
-
-/// The time from an acquire that won to the loss or the release.
-#[derive(Clone)]
-struct Term {
-    token: Option<LeaseToken>,
-    since: Moment,
-    renewal: Arc<Renewal>,
-    /// Cancelled by a release. Before a caller has received the term, it is also cancelled if the
-    /// caller that acquired it is dropped. Check it while the state is locked.
-    ended: CancellationToken,
-}
-
-/// A request to the task.
-struct LeaseCall {
-    /// Ends the acquire when it is cancelled. `None` if the request is a release.
-    acquire: Option<CancellationToken>,
-    /// Whether this owner holds the lease after the request.
-    reply: oneshot::Sender<Result<bool, LeaseError>>,
-}
-
 impl<B: Backend> ManagedLease<B> {
     /// A call to the backend that takes longer has failed.
     pub const MAX_CALL: Duration = MAX_CALL;
@@ -181,6 +123,98 @@ impl<B: Backend> ManagedLease<B> {
             _ => Err(LeaseError::unavailable("the response arrived too late")),
         }
     }
+}
+
+impl<B: Backend> Lease for ManagedLease<B> {
+    fn options(&self) -> &LeaseOptions {
+        &self.shared.options
+    }
+
+    fn acquire(&self) -> LeaseFuture<'_, bool> {
+        Box::pin(async { Ok(self.take().await?.is_some()) })
+    }
+
+    fn supports_tokens(&self) -> bool {
+        self.shared.backend.supports_tokens()
+    }
+
+    fn acquire_with_token(&self) -> LeaseFuture<'_, Option<LeaseToken>> {
+        Box::pin(async {
+            if !self.supports_tokens() {
+                return Err(LeaseError::NoTokens);
+            }
+            Ok(self.take().await?.and_then(|term| term.token))
+        })
+    }
+
+    fn release(&self) -> LeaseFuture<'_, ()> {
+        Box::pin(async {
+            {
+                let mut state = self.shared.state.lock();
+                std::mem::take(&mut state.released).cancel();
+                state.lost = None;
+            }
+            self.request(None).await.map(drop)
+        })
+    }
+
+    fn check_alive(&self) -> bool {
+        self.shared.valid_term().is_some()
+    }
+
+    fn token(&self) -> Option<LeaseToken> {
+        self.shared.valid_term()?.token
+    }
+
+    fn on_lost(&self, handler: LostHandler) -> Subscription {
+        let handler = Arc::new(handler);
+        let mut state = self.shared.state.lock();
+        state.handlers.push(Arc::clone(&handler));
+        let lost = state.lost;
+        drop(state);
+        if let Some(reason) = lost {
+            call(&handler, reason);
+        }
+        let shared = Arc::downgrade(&self.shared);
+        Subscription::new(move || {
+            if let Some(shared) = shared.upgrade() {
+                let mut state = shared.state.lock();
+                // `handler` is dropped after the lock: its destructor may use the lease.
+                state.handlers.retain(|other| !Arc::ptr_eq(other, &handler));
+            }
+        })
+    }
+
+    fn lost(&self) -> Pin<Box<dyn Future<Output = LossReason> + Send + '_>> {
+        let state = self.shared.state.lock();
+        let (mut lost, mut next) = (state.lost, state.next_loss.subscribe());
+        drop(state);
+        Box::pin(async move {
+            if lost.is_none() {
+                lost = next.wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
+            }
+            lost.unwrap_or(LossReason::Expired)
+        })
+    }
+}
+
+impl<B: Backend> Drop for ManagedLease<B> {
+    fn drop(&mut self) {
+        self.shared.state.lock().released.cancel();
+    }
+}
+
+struct Shared<B: Backend> {
+    backend: B,
+    options: LeaseOptions,
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+    /// Where the task runs. Its application is the runtime that has created the lease.
+    runner: Runner,
+    /// The tasks of its client, if the watchdog moves them. A renewal needs them, too.
+    client_tasks: Option<Arc<MovableTasks>>,
+    /// That of the thread that has created the lease.
+    scope: Scope,
 }
 
 impl<B: Backend> Shared<B> {
@@ -295,6 +329,43 @@ impl<B: Backend> Shared<B> {
     }
 }
 
+#[derive(Default)]
+struct State {
+    /// Only the task begins a term.
+    term: Option<Term>,
+    /// Cancelled by the next release. All acquires that were requested before have child tokens.
+    released: CancellationToken,
+    /// How the last term was lost, unless the lease was acquired, denied or released since.
+    lost: Option<LossReason>,
+    /// In the order of subscription.
+    handlers: Vec<Arc<LostHandler>>,
+    /// Cancelled when the handlers for the last loss have returned.
+    handled: Option<CancellationToken>,
+    /// Tells the futures of [`Lease::lost`] of the next loss.
+    next_loss: watch::Sender<Option<LossReason>>,
+}
+
+/// The loss of a term, of which the application has not heard yet.
+struct UnreportedLoss {
+    reason: LossReason,
+    held: Duration,
+    handlers: Vec<Arc<LostHandler>>,
+    waiters: watch::Sender<Option<LossReason>>,
+    /// The lease sends no request until this is dropped.
+    _handled: DropGuard,
+}
+
+/// The time from an acquire that won to the loss or the release.
+#[derive(Clone)]
+struct Term {
+    token: Option<LeaseToken>,
+    since: Moment,
+    renewal: Arc<Renewal>,
+    /// Cancelled by a release. Before a caller has received the term, it is also cancelled if the
+    /// caller that acquired it is dropped. Check it while the state is locked.
+    ended: CancellationToken,
+}
+
 impl Term {
     /// Whether this is the term with this renewal, and it was not released.
     fn is_running(&self, renewal: &Arc<Renewal>) -> bool {
@@ -302,91 +373,18 @@ impl Term {
     }
 }
 
+/// A request to the task.
+struct LeaseCall {
+    /// Ends the acquire when it is cancelled. `None` if the request is a release.
+    acquire: Option<CancellationToken>,
+    /// Whether this owner holds the lease after the request.
+    reply: oneshot::Sender<Result<bool, LeaseError>>,
+}
+
 /// Calls a handler. The panic hook reports a panic of the handler, which is then caught.
 fn call(handler: &LostHandler, reason: LossReason) {
     let _ = catch_unwind(AssertUnwindSafe(|| handler(reason)));
 }
-
-impl<B: Backend> Lease for ManagedLease<B> {
-    fn options(&self) -> &LeaseOptions {
-        &self.shared.options
-    }
-
-    fn acquire(&self) -> LeaseFuture<'_, bool> {
-        Box::pin(async { Ok(self.take().await?.is_some()) })
-    }
-
-    fn supports_tokens(&self) -> bool {
-        self.shared.backend.supports_tokens()
-    }
-
-    fn acquire_with_token(&self) -> LeaseFuture<'_, Option<LeaseToken>> {
-        Box::pin(async {
-            if !self.supports_tokens() {
-                return Err(LeaseError::NoTokens);
-            }
-            Ok(self.take().await?.and_then(|term| term.token))
-        })
-    }
-
-    fn release(&self) -> LeaseFuture<'_, ()> {
-        Box::pin(async {
-            {
-                let mut state = self.shared.state.lock();
-                std::mem::take(&mut state.released).cancel();
-                state.lost = None;
-            }
-            self.request(None).await.map(drop)
-        })
-    }
-
-    fn check_alive(&self) -> bool {
-        self.shared.valid_term().is_some()
-    }
-
-    fn token(&self) -> Option<LeaseToken> {
-        self.shared.valid_term()?.token
-    }
-
-    fn on_lost(&self, handler: LostHandler) -> Subscription {
-        let handler = Arc::new(handler);
-        let mut state = self.shared.state.lock();
-        state.handlers.push(Arc::clone(&handler));
-        let lost = state.lost;
-        drop(state);
-        if let Some(reason) = lost {
-            call(&handler, reason);
-        }
-        let shared = Arc::downgrade(&self.shared);
-        Subscription::new(move || {
-            if let Some(shared) = shared.upgrade() {
-                let mut state = shared.state.lock();
-                // `handler` is dropped after the lock: its destructor may use the lease.
-                state.handlers.retain(|other| !Arc::ptr_eq(other, &handler));
-            }
-        })
-    }
-
-    fn lost(&self) -> Pin<Box<dyn Future<Output = LossReason> + Send + '_>> {
-        let state = self.shared.state.lock();
-        let (mut lost, mut next) = (state.lost, state.next_loss.subscribe());
-        drop(state);
-        Box::pin(async move {
-            if lost.is_none() {
-                lost = next.wait_for(Option::is_some).await.ok().and_then(|reason| *reason);
-            }
-            lost.unwrap_or(LossReason::Expired)
-        })
-    }
-}
-
-impl<B: Backend> Drop for ManagedLease<B> {
-    fn drop(&mut self) {
-        self.shared.state.lock().released.cancel();
-    }
-}
-
-//~ The task of a lease, which makes its requests to the backend one at a time.
 
 /// Runs the task on the library's thread. The application's shutdown ends it, and waits for the release of its term.
 fn spawn_for(
@@ -409,7 +407,7 @@ fn spawn_for(
     });
 }
 
-/// The task of a lease. It renews the term between the requests.
+/// The task of a lease. It makes the requests to the backend one at a time, and renews the term between them.
 struct LeaseTask<B: Backend> {
     shared: Arc<Shared<B>>,
     /// The term that may exist at the backend.
@@ -550,7 +548,8 @@ impl<B: Backend> LeaseTask<B> {
         Err(LeaseError::Superseded)
     }
 
-    /// Releases the term that may exist at the backend, unless it is the present one. The handlers of its loss come first.
+    /// Releases the term that may exist at the backend, unless it is the present one. The handlers of its loss come
+    /// first.
     async fn release(&mut self) -> Result<(), LeaseError> {
         let handled = self.shared.state.lock().handled.clone();
         if let Some(handled) = handled {
@@ -566,11 +565,6 @@ impl<B: Backend> LeaseTask<B> {
     }
 }
 
-async fn limited<T>(call: impl Future<Output = T>) -> Result<T, LeaseError> {
-    let response = tokio::time::timeout(MAX_CALL, call).await;
-    response.map_err(|_| LeaseError::unavailable("the call timed out"))
-}
-
 impl<B: Backend> Drop for LeaseTask<B> {
     /// The runtime shuts down, or the lease was dropped while the backend was unavailable.
     fn drop(&mut self) {
@@ -579,4 +573,9 @@ impl<B: Backend> Drop for LeaseTask<B> {
             self.shared.backend.abandon(hold);
         }
     }
+}
+
+async fn limited<T>(call: impl Future<Output = T>) -> Result<T, LeaseError> {
+    let response = tokio::time::timeout(MAX_CALL, call).await;
+    response.map_err(|_| LeaseError::unavailable("the call timed out"))
 }

@@ -77,9 +77,9 @@ impl LeaseOptions {
 }
 
 impl LeaseOptionsBuilder {
-    /// How long the lease lasts unless it is renewed: 1 ms to 24 hours. Backends have
-    /// limits of their own. By default 15 s. On Redis, the default is [that of a lock](crate::sync::Mutex::lease) if that is
-    /// longer, and never above the cluster's maximum lease.
+    /// How long the lease lasts unless it is renewed: 1 ms to 24 hours. Backends have limits of their own. By default
+    /// 15 s. On Redis, the default is [that of a lock](crate::sync::Mutex::lease) if that is longer, and never above
+    /// the cluster's maximum lease.
     pub fn ttl(mut self, value: Duration) -> Self {
         self.ttl = Some(value);
         self

@@ -135,43 +135,6 @@ impl RedlockBackend {
     }
 }
 
-/// Why an attempt has failed, by the inspection that follows it.
-enum Obstacle {
-    /// A holder with another note has the lock.
-    Other,
-    /// A holder with the note of the attempt has the lock, or may have it with the nodes that don't answer.
-    SameNote { left: Duration, has_quorum: bool },
-    /// Nobody is known to have the lock.
-    Collision,
-}
-
-impl Obstacle {
-    fn of<'a>(votes: &(impl Iterator<Item = &'a Vote> + Clone), attempt: &OwnerId) -> Self {
-        let is_alike = |holder: &str| holder != attempt.as_str() && note(holder) == attempt.note();
-        let same_note = |left: Option<Duration>, has_quorum| Self::SameNote {
-            left: left.unwrap_or(Duration::MAX),
-            has_quorum,
-        };
-        match LockState::of(votes.clone()) {
-            LockState::Held { owner, remaining, .. } if is_alike(&owner) => {
-                same_note(remaining, true)
-            }
-            LockState::Held { owner, .. } if *owner != *attempt.as_str() => Self::Other,
-            LockState::Held { .. } | LockState::Free => Self::Collision,
-            LockState::Unknown => {
-                let alike = votes.clone().filter_map(|vote| match vote {
-                    Vote::Holder { owner, remaining, since } if is_alike(owner) => {
-                        Some((*since, *remaining))
-                    }
-                    _ => None,
-                });
-                // Later values may be failed attempts of this lease.
-                alike.min().map_or(Self::Collision, |(_, left)| same_note(left, false))
-            }
-        }
-    }
-}
-
 impl Backend for RedlockBackend {
     type Hold = Grant;
 
@@ -223,6 +186,43 @@ impl Backend for RedlockBackend {
     }
 }
 
+/// Why an attempt has failed, by the inspection that follows it.
+enum Obstacle {
+    /// A holder with another note has the lock.
+    Other,
+    /// A holder with the note of the attempt has the lock, or may have it with the nodes that don't answer.
+    SameNote { left: Duration, has_quorum: bool },
+    /// Nobody is known to have the lock.
+    Collision,
+}
+
+impl Obstacle {
+    fn of<'a>(votes: &(impl Iterator<Item = &'a Vote> + Clone), attempt: &OwnerId) -> Self {
+        let is_alike = |holder: &str| holder != attempt.as_str() && note(holder) == attempt.note();
+        let same_note = |left: Option<Duration>, has_quorum| Self::SameNote {
+            left: left.unwrap_or(Duration::MAX),
+            has_quorum,
+        };
+        match LockState::of(votes.clone()) {
+            LockState::Held { owner, remaining, .. } if is_alike(&owner) => {
+                same_note(remaining, true)
+            }
+            LockState::Held { owner, .. } if *owner != *attempt.as_str() => Self::Other,
+            LockState::Held { .. } | LockState::Free => Self::Collision,
+            LockState::Unknown => {
+                let alike = votes.clone().filter_map(|vote| match vote {
+                    Vote::Holder { owner, remaining, since } if is_alike(owner) => {
+                        Some((*since, *remaining))
+                    }
+                    _ => None,
+                });
+                // Later values may be failed attempts of this lease.
+                alike.min().map_or(Self::Collision, |(_, left)| same_note(left, false))
+            }
+        }
+    }
+}
+
 fn default_ttl(client: &Arc<Client>) -> Duration {
     let longest = client.group().known_max_lease().unwrap_or(LONGEST_MAX_LEASE);
     DEFAULT_TTL.max(client.group().default_lease()).min(longest)
@@ -235,18 +235,17 @@ fn lease_error(error: Error) -> LeaseError {
     }
 }
 
-//~ Decides how long an acquire waits for a holder that has the name of its own owner.
-//~
-//~ That holder may be the term of a process that has died, and then a restarted owner gets its lease back. But it may
-//~ also be a process that still runs, or another kind of lock. Only a renewal or the expiry tells them apart.
-//~
-//~ Invariant: an acquire never ends such a holder, and waits for it for about one ttl at most.
-
 /// The bounds of the time between two attempts, which is otherwise a tenth of the ttl.
 const SOONEST_LOOK: Duration = Duration::from_millis(1);
 const LATEST_LOOK: Duration = Duration::from_secs(1);
 
-/// What the attempts of one lease have seen of such a holder. The default has seen none.
+/// Decides how long an acquire waits for a holder that has the name of its own owner. It keeps what the attempts of one
+/// lease have seen of such a holder. The default has seen none.
+///
+/// That holder may be the term of a process that has died, and then a restarted owner gets its lease back. But it may
+/// also be a process that still runs, or another kind of lock. Only a renewal or the expiry tells them apart.
+///
+/// Invariant: an acquire never ends such a holder, and waits for it for about one ttl at most.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EarlierTerm {
     /// Its lease ends by then, unless it is renewed.
@@ -255,7 +254,8 @@ pub(super) struct EarlierTerm {
 }
 
 impl EarlierTerm {
-    /// After a request that was `asked` and `answered` at these times, and has shown that this much of its lease is `left`.
+    /// After a request that was `asked` and `answered` at these times, and has shown that this much of its lease is
+    /// `left`.
     pub(super) fn after(
         self,
         (asked, answered): (Moment, Moment),

@@ -39,98 +39,7 @@ pub(crate) struct ClientArgs {
     direct: DirectArgs,
 }
 
-/// The lock that a command is for.
-#[derive(Args)]
-pub(crate) struct KeyArgs {
-    /// Name of the lock: any text of 1 to 512 bytes
-    pub(crate) key: String,
-    /// Lock this key, too: all or none. Can be repeated
-    #[arg(long, value_name = "KEY", conflicts_with_all = ["permits", "shared"])]
-    also: Vec<String>,
-    /// How many owners can hold the lock at the same time
-    #[arg(long, value_name = "NUMBER")]
-    #[arg(value_parser = settings::number(1, MAX_PERMITS))]
-    permits: Option<u32>,
-    /// Share the lock with others that use --shared, but not with a writer
-    #[arg(long, conflicts_with = "permits")]
-    shared: bool,
-}
-
-impl KeyArgs {
-    pub(crate) const fn new(key: String) -> Self {
-        Self { key, also: Vec::new(), permits: None, shared: false }
-    }
-
-    /// All keys of the lock, without the client's prefix.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
-    }
-}
-
-#[derive(Args)]
-struct ApiArgs {
-    #[command(flatten)]
-    proxy: ProxyArgs,
-    /// File with the API key for the proxy. Can be given in EVERLOCK_API_KEY or EVERMIND_API_KEY
-    /// instead
-    #[arg(long, value_name = "FILE")]
-    api_key_file: Option<PathBuf>,
-}
-
-#[derive(Args)]
-pub(crate) struct ProxyArgs {
-    /// Address of the proxy: an http:// or https:// URL, or unix:/path/to.sock. With several
-    /// (repeat the flag, or separate them by commas), the next one is used when one fails [env:
-    /// EVERLOCK_ENDPOINT or EVERMIND_BASE_URL] [default: http://127.0.0.1:8080]
-    #[arg(long, value_name = "URL", visible_alias = "url")]
-    base_url: Vec<String>,
-    /// Trust these authorities (PEM) for a proxy at an https:// URL, instead of the public ones
-    #[arg(long, value_name = "FILE", env = "EVERLOCK_PROXY_CA")]
-    proxy_ca: Option<PathBuf>,
-}
-
-#[derive(Args)]
-struct DirectArgs {
-    /// Whether the patience also covers nodes that another program may initialise, restore or activate.
-    #[arg(skip)]
-    awaits_set_up: bool,
-    /// Whether the command extends or releases the lock of an earlier one.
-    #[arg(skip)]
-    continues: bool,
-    #[command(flatten)]
-    nodes: NodeAccess,
-    /// First part of all keys on the nodes, as `everlock serve` has it. With :none, KEY itself is
-    /// the Redis key, for locks shared with other Redlock clients
-    #[arg(long, value_name = "TEXT", env = GLOBAL_PREFIX_ENV)]
-    #[arg(default_value = "Evermind", value_parser = global_prefix)]
-    global_prefix: String,
-    /// The identity whose locks are meant, as ?identity= in a URL. Through a proxy the API key
-    /// decides. Without API keys, it is anonymous by default
-    #[arg(long, value_name = "ID", value_parser = identity)]
-    identity: Option<Identity>,
-    #[command(flatten)]
-    settings: ClientSettings,
-}
-
-/// Checks a note for an owner id, which leaves room for a UUID.
-pub(crate) fn note(text: &str) -> Result<String, String> {
-    if text.is_empty() || text.len() > MAX_NOTE_BYTES || text.contains(char::is_control) {
-        return Err(format!("it takes 1 to {MAX_NOTE_BYTES} bytes without control characters"));
-    }
-    Ok(text.to_owned())
-}
-
-fn global_prefix(value: &str) -> Result<String, String> {
-    if value.is_empty() || text::trim(value) == NO_PREFIX {
-        return Ok(String::new());
-    }
-    settings::global_prefix(value).map_err(|problem| format!("{problem}, or {NO_PREFIX}"))
-}
-
-fn identity(text: &str) -> Result<Identity, String> {
-    Identity::new(text).ok_or_else(|| "it takes 1 to 64 of A-Z a-z 0-9 _ -".to_owned())
-}
-
+/// These methods select the lock client.
 impl ClientArgs {
     /// Creates the client for the lock with this key. Waits up to `patience` for the nodes.
     pub(crate) async fn open(
@@ -269,6 +178,44 @@ impl ClientArgs {
     }
 }
 
+/// These methods tell the user whose locks a command sees. With another identity or prefix, the same name is another
+/// lock.
+impl ClientArgs {
+    /// The line that follows an empty answer.
+    pub(crate) fn scope(&self, matches: &ArgMatches) -> Result<String> {
+        let prefix = match self.key_prefix()?.strip_suffix(':') {
+            Some(prefix) => format!("--prefix {prefix:?}"),
+            None => "no --prefix".to_owned(),
+        };
+        if !self.uses_nodes(matches)? {
+            let has_key = self.api.api_key_file.is_some() || first_of(&API_KEY_ENV).is_some();
+            let identity = if has_key { "that the proxy gives this API key" } else { "anonymous" };
+            return Ok(format!("looked under the identity {identity}, with {prefix}"));
+        }
+        let builder = self.direct.nodes.clone().checked()?.builder();
+        let of_url =
+            builder.prefix_of_url().map(|prefix| format!(" and the URL's prefix {prefix:?}"));
+        let under = match (self.identity_with(&builder), self.direct.global_prefix.as_str()) {
+            (_, "") => "no identity and no global prefix".to_owned(),
+            (identity, global) => format!("the identity {identity} and the global prefix {global}"),
+        };
+        Ok(format!("looked under {under}, with {prefix}{}", of_url.unwrap_or_default()))
+    }
+
+    /// The identity of the locks. `None` if a proxy decides that, or if they have none.
+    pub(crate) fn identity(&self, matches: &ArgMatches) -> Result<Option<String>> {
+        if !self.uses_nodes(matches)? || self.direct.global_prefix.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(self.identity_with(&self.direct.nodes.clone().checked()?.builder()).to_owned()))
+    }
+
+    fn identity_with<'a>(&'a self, builder: &'a RedlockBuilder) -> &'a str {
+        let identity = self.direct.identity.as_ref().map(Identity::as_str);
+        identity.or(builder.identity_of_url()).unwrap_or(DEFAULT_IDENTITY)
+    }
+}
+
 /// Refuses a flag that has no effect, since the user may mean another lock.
 fn check_unused_flags(matches: &ArgMatches, uses_nodes: bool) -> Result<()> {
     let (unused, needed) = if uses_nodes {
@@ -283,6 +230,104 @@ fn check_unused_flags(matches: &ArgMatches, uses_nodes: bool) -> Result<()> {
         Some(flag) => Err(format!("--{flag} has an effect only with {needed}: remove it").into()),
         None => Ok(()),
     }
+}
+
+/// The lock that a command is for.
+#[derive(Args)]
+pub(crate) struct KeyArgs {
+    /// Name of the lock: any text of 1 to 512 bytes
+    pub(crate) key: String,
+    /// Lock this key, too: all or none. Can be repeated
+    #[arg(long, value_name = "KEY", conflicts_with_all = ["permits", "shared"])]
+    also: Vec<String>,
+    /// How many owners can hold the lock at the same time
+    #[arg(long, value_name = "NUMBER")]
+    #[arg(value_parser = settings::number(1, MAX_PERMITS))]
+    permits: Option<u32>,
+    /// Share the lock with others that use --shared, but not with a writer
+    #[arg(long, conflicts_with = "permits")]
+    shared: bool,
+}
+
+impl KeyArgs {
+    pub(crate) const fn new(key: String) -> Self {
+        Self { key, also: Vec::new(), permits: None, shared: false }
+    }
+
+    /// All keys of the lock, without the client's prefix.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.key).chain(&self.also).map(String::as_str)
+    }
+}
+
+#[derive(Args)]
+struct ApiArgs {
+    #[command(flatten)]
+    proxy: ProxyArgs,
+    /// File with the API key for the proxy. Can be given in EVERLOCK_API_KEY or EVERMIND_API_KEY
+    /// instead
+    #[arg(long, value_name = "FILE")]
+    api_key_file: Option<PathBuf>,
+}
+
+impl ApiArgs {
+    fn proxy(self) -> Result<Proxy> {
+        let api_key = match read_file("api-key-file", self.api_key_file.as_ref())? {
+            Some(bytes) => {
+                text::decode(&bytes).map_err(|problem| format!("--api-key-file: {problem}"))?
+            }
+            None => first_of(&API_KEY_ENV).unwrap_or_default(),
+        };
+        let api_key = Some(text::trim(&api_key)).filter(|key| !key.is_empty());
+        let mut endpoints = self.proxy.endpoints()?;
+        set_token(endpoints.all_mut(), api_key, "the API key");
+        Ok(Proxy(endpoints))
+    }
+}
+
+#[derive(Args)]
+pub(crate) struct ProxyArgs {
+    /// Address of the proxy: an http:// or https:// URL, or unix:/path/to.sock. With several
+    /// (repeat the flag, or separate them by commas), the next one is used when one fails [env:
+    /// EVERLOCK_ENDPOINT or EVERMIND_BASE_URL] [default: http://127.0.0.1:8080]
+    #[arg(long, value_name = "URL", visible_alias = "url")]
+    base_url: Vec<String>,
+    /// Trust these authorities (PEM) for a proxy at an https:// URL, instead of the public ones
+    #[arg(long, value_name = "FILE", env = "EVERLOCK_PROXY_CA")]
+    proxy_ca: Option<PathBuf>,
+}
+
+impl ProxyArgs {
+    pub(crate) fn endpoints(mut self) -> Result<Endpoints> {
+        if self.base_url.is_empty() {
+            self.base_url.push(first_of(&URL_ENV).unwrap_or_else(|| DEFAULT_URL.to_owned()));
+        }
+        let ca = read_file("proxy-ca", self.proxy_ca.as_ref())?;
+        Endpoints::new(&self.base_url, ca.as_deref())
+    }
+}
+
+#[derive(Args)]
+struct DirectArgs {
+    /// Whether the patience also covers nodes that another program may initialise, restore or activate.
+    #[arg(skip)]
+    awaits_set_up: bool,
+    /// Whether the command extends or releases the lock of an earlier one.
+    #[arg(skip)]
+    continues: bool,
+    #[command(flatten)]
+    nodes: NodeAccess,
+    /// First part of all keys on the nodes, as `everlock serve` has it. With :none, KEY itself is
+    /// the Redis key, for locks shared with other Redlock clients
+    #[arg(long, value_name = "TEXT", env = GLOBAL_PREFIX_ENV)]
+    #[arg(default_value = "Evermind", value_parser = global_prefix)]
+    global_prefix: String,
+    /// The identity whose locks are meant, as ?identity= in a URL. Through a proxy the API key
+    /// decides. Without API keys, it is anonymous by default
+    #[arg(long, value_name = "ID", value_parser = identity)]
+    identity: Option<Identity>,
+    #[command(flatten)]
+    settings: ClientSettings,
 }
 
 /// The pause between two attempts to reach a Redis Cluster.
@@ -336,29 +381,23 @@ impl DirectArgs {
     }
 }
 
-impl ApiArgs {
-    fn proxy(self) -> Result<Proxy> {
-        let api_key = match read_file("api-key-file", self.api_key_file.as_ref())? {
-            Some(bytes) => {
-                text::decode(&bytes).map_err(|problem| format!("--api-key-file: {problem}"))?
-            }
-            None => first_of(&API_KEY_ENV).unwrap_or_default(),
-        };
-        let api_key = Some(text::trim(&api_key)).filter(|key| !key.is_empty());
-        let mut endpoints = self.proxy.endpoints()?;
-        set_token(endpoints.all_mut(), api_key, "the API key");
-        Ok(Proxy(endpoints))
+/// Checks a note for an owner id, which leaves room for a UUID.
+pub(crate) fn note(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.len() > MAX_NOTE_BYTES || text.contains(char::is_control) {
+        return Err(format!("it takes 1 to {MAX_NOTE_BYTES} bytes without control characters"));
     }
+    Ok(text.to_owned())
 }
 
-impl ProxyArgs {
-    pub(crate) fn endpoints(mut self) -> Result<Endpoints> {
-        if self.base_url.is_empty() {
-            self.base_url.push(first_of(&URL_ENV).unwrap_or_else(|| DEFAULT_URL.to_owned()));
-        }
-        let ca = read_file("proxy-ca", self.proxy_ca.as_ref())?;
-        Endpoints::new(&self.base_url, ca.as_deref())
+fn global_prefix(value: &str) -> Result<String, String> {
+    if value.is_empty() || text::trim(value) == NO_PREFIX {
+        return Ok(String::new());
     }
+    settings::global_prefix(value).map_err(|problem| format!("{problem}, or {NO_PREFIX}"))
+}
+
+fn identity(text: &str) -> Result<Identity, String> {
+    Identity::new(text).ok_or_else(|| "it takes 1 to 64 of A-Z a-z 0-9 _ -".to_owned())
 }
 
 /// The value of the first of these variables that is set and not blank.
@@ -366,42 +405,4 @@ fn first_of(names: &[&str]) -> Option<String> {
     let values = names.iter().filter_map(|name| std::env::var(name).ok());
     let mut values = values.map(|value| text::trim(&value).to_owned());
     values.find(|value| !value.is_empty())
-}
-
-//~ Tells the user whose locks a command sees. With another identity or prefix, the same name is another lock.
-
-impl ClientArgs {
-    /// The line that follows an empty answer.
-    pub(crate) fn scope(&self, matches: &ArgMatches) -> Result<String> {
-        let prefix = match self.key_prefix()?.strip_suffix(':') {
-            Some(prefix) => format!("--prefix {prefix:?}"),
-            None => "no --prefix".to_owned(),
-        };
-        if !self.uses_nodes(matches)? {
-            let has_key = self.api.api_key_file.is_some() || first_of(&API_KEY_ENV).is_some();
-            let identity = if has_key { "that the proxy gives this API key" } else { "anonymous" };
-            return Ok(format!("looked under the identity {identity}, with {prefix}"));
-        }
-        let builder = self.direct.nodes.clone().checked()?.builder();
-        let of_url =
-            builder.prefix_of_url().map(|prefix| format!(" and the URL's prefix {prefix:?}"));
-        let under = match (self.identity_with(&builder), self.direct.global_prefix.as_str()) {
-            (_, "") => "no identity and no global prefix".to_owned(),
-            (identity, global) => format!("the identity {identity} and the global prefix {global}"),
-        };
-        Ok(format!("looked under {under}, with {prefix}{}", of_url.unwrap_or_default()))
-    }
-
-    /// The identity of the locks. `None` if a proxy decides that, or if they have none.
-    pub(crate) fn identity(&self, matches: &ArgMatches) -> Result<Option<String>> {
-        if !self.uses_nodes(matches)? || self.direct.global_prefix.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(self.identity_with(&self.direct.nodes.clone().checked()?.builder()).to_owned()))
-    }
-
-    fn identity_with<'a>(&'a self, builder: &'a RedlockBuilder) -> &'a str {
-        let identity = self.direct.identity.as_ref().map(Identity::as_str);
-        identity.or(builder.identity_of_url()).unwrap_or(DEFAULT_IDENTITY)
-    }
 }

@@ -5,6 +5,8 @@
 //! 25, 25 and 10 s. If a proxy crashes after 20 s, the next request waits for the other 5 s of that slice. A slice ends
 //! when the proxy reports a busy lock, or when requests have failed for the time of `--patience`.
 //!
+//! [`Policy`] makes the decisions, and [`Place`] keeps a waiter's place from one request to the next.
+//!
 //! Invariant: once a request may have acquired the lock, [`Policy::may_hold`] stays true.
 
 use std::time::Duration;
@@ -261,8 +263,6 @@ impl<'a> Policy<'a> {
     }
 }
 
-//~ Splits a wait into requests to a proxy. Each continues in the place of the last one.
-
 /// The longest wait of one request. Many load balancers have a timeout of a minute.
 const LONGEST_WAIT: Duration = Duration::from_secs(25);
 /// The wait of the first request with `--fifo`, which returns the place. After that, a proxy may fail.
@@ -270,7 +270,8 @@ const FIRST_QUEUED_WAIT: Duration = Duration::from_secs(1);
 /// If a gateway ends a wait, it is halved, down to this.
 pub(super) const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 
-/// A waiter's record of its place among the others.
+/// A waiter's record of its place among the others. It splits a wait into requests to a proxy, each of which continues
+/// in the place of the last one.
 #[derive(Default)]
 pub(super) struct Place {
     /// The latest `place` or `precedence`.

@@ -1,4 +1,5 @@
-//! Locks through a proxy, over the HTTP API.
+//! Locks through a proxy, over the HTTP API: [`Proxy`] sends the requests, [`Done`] reads the responses, and the last
+//! functions reword the errors for the user.
 //!
 //! Invariant: only the API's own response shows the result of a request. Error pages of load balancers
 //! and cached responses to other clients don't count. Without a response, the request may have been
@@ -41,20 +42,6 @@ const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
 const OUTAGE_BACK_OFF: Duration = Duration::from_secs(1);
 
 pub(crate) struct Proxy(pub(super) Endpoints);
-
-impl From<HttpError> for Refused {
-    fn from(error: HttpError) -> Self {
-        let is_unclear = !error.is_unsent;
-        Self {
-            failure: error.into(),
-            retry_after: Some(RETRY_AFTER),
-            is_unclear,
-            is_of_proxy: true,
-            is_answer: false,
-            is_timeout: false,
-        }
-    }
-}
 
 impl Proxy {
     /// Sends one request for the lock, and watches the proxy's health while the request waits.
@@ -322,6 +309,20 @@ impl Proxy {
     }
 }
 
+impl From<HttpError> for Refused {
+    fn from(error: HttpError) -> Self {
+        let is_unclear = !error.is_unsent;
+        Self {
+            failure: error.into(),
+            retry_after: Some(RETRY_AFTER),
+            is_unclear,
+            is_of_proxy: true,
+            is_answer: false,
+            is_timeout: false,
+        }
+    }
+}
+
 /// Completes with an error when the proxy has not responded to health checks for this time. Sets `is_served`
 /// after a successful one.
 async fn until_unresponsive(
@@ -353,8 +354,6 @@ fn read<T: DeserializeOwned>(response: Result<Done, Refused>) -> Result<T> {
     response.map_err(|refused| refused.failure)?.read()
 }
 
-//~ Reads the responses of requests that have succeeded, into the types of the API.
-
 /// The response to an acquire that has succeeded.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct Granted {
@@ -365,7 +364,7 @@ pub(crate) struct Granted {
     pub(super) unknown: Map<String, Value>,
 }
 
-/// The response to a request that has succeeded.
+/// The response to a request that has succeeded. Its methods read it into the types of the API.
 pub(super) struct Done {
     body: Value,
     /// The proxy has not responded before this time.
@@ -402,7 +401,7 @@ impl Done {
     }
 }
 
-//~ Rewrites errors of the HTTP API with the flags and the units that the user has typed.
+// These functions rewrite errors of the HTTP API with the flags and the units that the user has typed.
 
 /// The fields for times that the maximum lease bounds, as errors name them, and their flags.
 const TIMES: [(&str, &str); 3] = [

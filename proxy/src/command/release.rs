@@ -50,9 +50,9 @@ impl ReleaseArgs {
     }
 }
 
-//~ `everlock release --force`: shows what is on a name, asks, and frees it.
-//~
-//~ Invariant: it releases only what it has shown.
+// `everlock release --force` shows what is on a name, asks, and frees it.
+//
+// Invariant: it releases only what it has shown.
 
 /// The most holders and leftovers that are shown.
 const MAX_SHOWN: usize = 20;

@@ -234,8 +234,8 @@ fn notify(state: NotifyState<'_>) {
     }
 }
 
-/// Raises the soft limit of file descriptors as far as necessary and possible. Returns the number of API connections that it
-/// allows, besides `admin_connections`. With more, connections to nodes could fail.
+/// Raises the soft limit of file descriptors as far as necessary and possible. Returns the number of API connections
+/// that it allows, besides `admin_connections`. With more, connections to nodes could fail.
 fn allow_connections(connections: usize, admin_connections: usize) -> usize {
     let count = |connections| u64::try_from(connections).unwrap_or(u64::MAX);
     let reserved = count(admin_connections + RESERVED);

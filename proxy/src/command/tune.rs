@@ -52,25 +52,6 @@ pub(super) struct TuneArgs {
     json: JsonArg,
 }
 
-/// The parts of `/insights` that are shown. A file may have only one of the two lists.
-#[derive(Deserialize)]
-struct Report {
-    keys: Option<Vec<BusyKey>>,
-    #[serde(default)]
-    groups: Vec<Group>,
-}
-
-/// The JSON of a key, with the fields that `/insights` adds to [`BusyKey`].
-fn row(busy: &BusyKey, original: &Value) -> Value {
-    let mut row = json!(busy);
-    for field in ["occupiedMs", "waitedMs"] {
-        if let Some(value) = original.get(field) {
-            row[field] = value.clone();
-        }
-    }
-    row
-}
-
 impl TuneArgs {
     pub(super) async fn run(self) -> Result<ExitCode> {
         let (mut json, mut report) = match &self.file {
@@ -128,6 +109,25 @@ impl TuneArgs {
     }
 }
 
+/// The parts of `/insights` that are shown. A file may have only one of the two lists.
+#[derive(Deserialize)]
+struct Report {
+    keys: Option<Vec<BusyKey>>,
+    #[serde(default)]
+    groups: Vec<Group>,
+}
+
+/// The JSON of a key, with the fields that `/insights` adds to [`BusyKey`].
+fn row(busy: &BusyKey, original: &Value) -> Value {
+    let mut row = json!(busy);
+    for field in ["occupiedMs", "waitedMs"] {
+        if let Some(value) = original.get(field) {
+            row[field] = value.clone();
+        }
+    }
+    row
+}
+
 /// Whether this is a whole report. In the samples of one group, `keys` is a number.
 fn is_report(json: &Value) -> bool {
     json.get("groups").is_some() || json["keys"].is_array()
@@ -169,7 +169,7 @@ fn share(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "it takes a number between 0 and 1, or a percentage such as 0.1%".to_owned())
 }
 
-//~ The output of `everlock tune` for people.
+// These functions format the output for people.
 
 /// The number of other delays that are shown on each side of the current and of the advised one.
 const NEIGHBOURS: usize = 2;

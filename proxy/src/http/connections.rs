@@ -86,8 +86,8 @@ pub(crate) struct ConnectionPermit {
     spare: usize,
     /// Cloned by each extension or release in progress, while the connection is beyond the limit.
     holders: Arc<()>,
-    /// Whether many connections were beyond the limit when it was accepted. While it is, too, it closes after a response.
-    /// That makes room for the next ones much faster than closing the oldest does.
+    /// Whether many connections were beyond the limit when it was accepted. While it is, too, it closes after a
+    /// response. That makes room for the next ones much faster than closing the oldest does.
     pub(crate) is_in_crowd: bool,
     pub(crate) refusals: Mutex<Refusals>,
 }

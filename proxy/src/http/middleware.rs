@@ -309,10 +309,10 @@ fn log_panic(panic: &PanicHookInfo<'_>, request_id: &HeaderValue) {
     );
 }
 
-//~ Reads and checks the headers of a request, also of those from web pages (CORS).
-//~
-//~ hyper checks the length of the body. It refuses requests with contradictory lengths, and closes the
-//~ connection after a chunked body that also has a `Content-Length`.
+// These functions read and check the headers of a request, also of those from web pages (CORS).
+//
+// hyper checks the length of the body. It refuses requests with contradictory lengths, and closes the
+// connection after a chunked body that also has a `Content-Length`.
 
 pub(crate) const REQUEST_ID_HEADER: HeaderName = HeaderName::from_static("x-request-id");
 const MAX_REQUEST_ID: usize = 128;
@@ -418,13 +418,13 @@ fn expose(origin: Option<HeaderValue>, response: &mut HeaderMap) {
     }
 }
 
-//~ Decides which web pages may change or list locks.
-//~
-//~ Browsers send some requests without a preflight request, and only hide the response from the page. A page can
-//~ also make the proxy its own origin, by letting its host name resolve to the proxy's address (DNS rebinding).
-//~
-//~ Invariant: each route that shows or changes locks takes another method than GET. Browsers send `Origin` with
-//~ those, and other clients don't, so these may reach the proxy by any host name.
+// These functions decide which web pages may change or list locks.
+//
+// Browsers send some requests without a preflight request, and only hide the response from the page. A page can
+// also make the proxy its own origin, by letting its host name resolve to the proxy's address (DNS rebinding).
+//
+// Invariant: each route that shows or changes locks takes another method than GET. Browsers send `Origin` with
+// those, and other clients don't, so these may reach the proxy by any host name.
 
 /// Returns an error if the request is from a page that may not send it. `origins` are those of `--allow-origin`.
 fn check_origin(origins: &[String], has_keys: bool, parts: &Parts) -> Result<(), Problem> {
@@ -461,7 +461,8 @@ fn is_own(origin: &HeaderValue, parts: &Parts) -> bool {
         || parts.headers.get(FETCH_SITE).is_some_and(|site| site == "same-origin")
 }
 
-//~ Refuses or delays requests while too many are in progress, so that they take neither connections nor CPU from holders.
+// These functions refuse or delay requests while too many are in progress, so that those take neither connections nor
+// CPU from holders.
 
 /// The time in `Retry-After`.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

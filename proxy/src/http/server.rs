@@ -9,6 +9,9 @@
 //! - Closing ends the connections, and waits until pending releases have reached the nodes.
 //!
 //! Draining and closing share the deadline of `--drain-timeout`. Each step reserves time for the next ones.
+//!
+//! `Server` serves the connections, and `ActiveRequests` finds the idle ones. `Starting` answers until the proxy
+//! can use its nodes.
 
 mod certificates;
 mod header_timeout;
@@ -293,15 +296,6 @@ const SECOND_CHECK: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug)]
 struct ActiveRequests(Arc<Mutex<RequestCounts>>);
 
-#[derive(Debug)]
-struct RequestCounts {
-    requests: usize,
-    /// The number of requests so far, including those in progress.
-    total: u64,
-    idle_since: Moment,
-    is_http2: bool,
-}
-
 impl ActiveRequests {
     fn new() -> Self {
         Self(Arc::new(Mutex::new(RequestCounts {
@@ -353,6 +347,15 @@ impl ActiveRequests {
     }
 }
 
+#[derive(Debug)]
+struct RequestCounts {
+    requests: usize,
+    /// The number of requests so far, including those in progress.
+    total: u64,
+    idle_since: Moment,
+    is_http2: bool,
+}
+
 /// Counts one request until it is dropped.
 #[derive(Debug)]
 struct RequestGuard(ActiveRequests);
@@ -365,14 +368,13 @@ impl Drop for RequestGuard {
     }
 }
 
-//~ Answers requests before the proxy knows its nodes, which an unreachable Redis Cluster can't name, and
-//~ while they await a move.
-//~
-//~ The answers are those of a proxy without a quorum, so that liveness checks pass and clients try again.
-
 const MESSAGE: &str = "the Redis Cluster has not answered yet, or \
                        `everlock cluster move` is not finished";
 
+/// Answers requests before the proxy knows its nodes, which an unreachable Redis Cluster can't name, and
+/// while they await a move.
+///
+/// The answers are those of a proxy without a quorum, so that liveness checks pass and clients try again.
 struct Starting;
 
 impl Service for Starting {

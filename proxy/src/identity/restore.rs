@@ -1,7 +1,7 @@
-//! Copies deleted API keys and usage to nodes that have lost them.
+//! Copies deleted API keys and usage to nodes that have lost them, or to the nodes of another deployment.
 //!
-//! A rebuild only copies locks. Without this, nodes that are emptied in turn would lose the usage of licences that
-//! are not in use, and all deletions if no proxy runs.
+//! A rebuild only copies locks. Without [`restore`], nodes that are emptied in turn would lose the usage of licences
+//! that are not in use, and all deletions if no proxy runs.
 //!
 //! Invariant: members are only added, and counts only raised. So a copy may be repeated or dropped at any time.
 
@@ -170,15 +170,14 @@ async fn add_missing(
     Ok(())
 }
 
-//~ Copies deleted API keys and usage to the nodes of another deployment.
-//~
-//~ Only the search takes longer with each key of other applications. It also names the keys that running proxies may
-//~ create. So a later copy needs no search, and lacks only usage that was first counted and reported in between.
-
 /// The kind of the index of unreported usage.
 const UNREPORTED: &str = "unreported";
 
-/// The keys of all global prefixes on the old nodes.
+/// Copies deleted API keys and usage to the nodes of another deployment. It has the keys of all global prefixes on the
+/// old nodes.
+///
+/// Only the search takes longer with each key of other applications. It also names the keys that running proxies may
+/// create. So a later copy needs no search, and lacks only usage that was first counted and reported in between.
 pub(crate) struct Transfer {
     /// The nodes that have answered.
     nodes: Vec<Arc<Node>>,

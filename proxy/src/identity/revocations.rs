@@ -1,13 +1,15 @@
 //! Deleted API keys, in a set on all nodes that only grows.
 //!
-//! A majority of nodes confirms each deletion, and each proxy reads all nodes (`THIS.rs`). Any two
+//! A majority of nodes confirms each deletion, and each proxy reads all nodes. Any two
 //! majorities have a node in common. So a proxy that has read a majority of *complete* nodes knows all
 //! deletions that were confirmed before.
 //!
-//! A node that is new, was restarted or has another server may lack deletions, and is not complete. A proxy that has read a
-//! majority of complete nodes adds the missing ones. If there is no such majority, as with new nodes,
-//! the proxy waits until all nodes respond, or for [`PATIENCE`] until it uses any majority. If a
-//! majority of nodes loses its data, only running proxies can restore the set.
+//! A node that is new, was restarted or has another server may lack deletions, and is not complete. A proxy that has
+//! read a majority of complete nodes adds the missing ones. If there is no such majority, as with new nodes, the proxy
+//! waits until all nodes respond, or for [`PATIENCE`] until it uses any majority. If a majority of nodes loses its
+//! data, only running proxies can restore the set.
+//!
+//! [`Revocations`] has the [`DeletedKeys`] of each secret, and [`Pace`] decides when they are read.
 //!
 //! Invariant: a proxy accepts API keys only while its last reading of a majority of complete nodes is at
 //! most [`MAX_AGE`] old.
@@ -59,50 +61,6 @@ static HAS_READERS: LazyLock<Script> =
 pub(crate) struct Revocations {
     store: Store,
     sets: Vec<Arc<DeletedKeys>>,
-}
-
-/// The deleted API keys of one secret.
-struct DeletedKeys {
-    set: String,
-    mark: String,
-    readers: String,
-    /// Tells direct clients that API keys are required.
-    sign: String,
-    state: RwLock<KnownRevocations>,
-    pace: Pace,
-    /// Changes with `KnownRevocations::read_at`.
-    read: watch::Sender<()>,
-}
-
-#[derive(Default)]
-struct KnownRevocations {
-    ids: HashSet<KeyId>,
-    by_owner: HashMap<KeyOwner, usize>,
-    /// The highest value of each subject.
-    notices: HashMap<Subject, u64>,
-    /// The start of the last reading of a majority of complete nodes.
-    read_at: Option<Moment>,
-    /// Whether the last reading was one of these.
-    is_readable: bool,
-}
-
-/// The state of reading one node.
-#[derive(Default)]
-struct Cursor {
-    /// The history of the server.
-    run: String,
-    mark: String,
-    index: usize,
-    /// Whether the last reading found that the node lacks members, or is not complete.
-    was_behind: bool,
-    /// The task that adds missing members.
-    adding: Option<AbortOnDropHandle<()>>,
-}
-
-impl Cursor {
-    fn is_complete(&self) -> bool {
-        self.mark.starts_with(&self.run)
-    }
 }
 
 impl Revocations {
@@ -214,20 +172,17 @@ impl Revocations {
     }
 }
 
-fn unconfirmed(by: Unconfirmed) -> Problem {
-    let message = "a replica of the node has not confirmed the deletion: after a failover, the API key \
-                   may still be valid; repair the replica, and try again";
-    if by == Unconfirmed::ByNodes {
-        unknown()
-    } else {
-        Problem::new(Code::AuthUnavailable, message)
-    }
-}
-
-/// The error of a deletion that no majority has confirmed.
-fn unknown() -> Problem {
-    let message = "no majority of nodes responds: the API key may still be valid; try again";
-    Problem::new(Code::AuthUnavailable, message)
+/// The deleted API keys of one secret.
+struct DeletedKeys {
+    set: String,
+    mark: String,
+    readers: String,
+    /// Tells direct clients that API keys are required.
+    sign: String,
+    state: RwLock<KnownRevocations>,
+    pace: Pace,
+    /// Changes with `KnownRevocations::read_at`.
+    read: watch::Sender<()>,
 }
 
 impl DeletedKeys {
@@ -391,6 +346,18 @@ impl DeletedKeys {
     }
 }
 
+#[derive(Default)]
+struct KnownRevocations {
+    ids: HashSet<KeyId>,
+    by_owner: HashMap<KeyOwner, usize>,
+    /// The highest value of each subject.
+    notices: HashMap<Subject, u64>,
+    /// The start of the last reading of a majority of complete nodes.
+    read_at: Option<Moment>,
+    /// Whether the last reading was one of these.
+    is_readable: bool,
+}
+
 impl KnownRevocations {
     fn add(&mut self, id: KeyId) {
         if !self.ids.insert(id) {
@@ -405,12 +372,24 @@ impl KnownRevocations {
     }
 }
 
-//~ Decides when a proxy reads the deleted API keys again.
-//~
-//~ While requests come, it reads them twice a second. An idle proxy reads them rarely, and when the lock client
-//~ has noticed that a node may have lost data. Its next request waits for a reading.
-//~
-//~ Invariant: a proxy rests only after a reading that found a majority complete, and no node behind.
+/// The state of reading one node.
+#[derive(Default)]
+struct Cursor {
+    /// The history of the server.
+    run: String,
+    mark: String,
+    index: usize,
+    /// Whether the last reading found that the node lacks members, or is not complete.
+    was_behind: bool,
+    /// The task that adds missing members.
+    adding: Option<AbortOnDropHandle<()>>,
+}
+
+impl Cursor {
+    fn is_complete(&self) -> bool {
+        self.mark.starts_with(&self.run)
+    }
+}
 
 /// The time between two readings, also while a node is not complete.
 const READ_EVERY: Duration = Duration::from_millis(500);
@@ -430,7 +409,12 @@ enum Found {
     Settled,
 }
 
-/// The pace at which one set is read.
+/// The pace at which one set is read. It decides when a proxy reads the deleted API keys again.
+///
+/// While requests come, it reads them twice a second. An idle proxy reads them rarely, and when the lock client
+/// has noticed that a node may have lost data. Its next request waits for a reading.
+///
+/// Invariant: a proxy rests only after a reading that found a majority complete, and no node behind.
 struct Pace {
     /// The time between two readings of an idle proxy.
     idle_pause: Duration,
@@ -475,4 +459,20 @@ impl Pace {
             }
         }
     }
+}
+
+fn unconfirmed(by: Unconfirmed) -> Problem {
+    let message = "a replica of the node has not confirmed the deletion: after a failover, the API key \
+                   may still be valid; repair the replica, and try again";
+    if by == Unconfirmed::ByNodes {
+        unknown()
+    } else {
+        Problem::new(Code::AuthUnavailable, message)
+    }
+}
+
+/// The error of a deletion that no majority has confirmed.
+fn unknown() -> Problem {
+    let message = "no majority of nodes responds: the API key may still be valid; try again";
+    Problem::new(Code::AuthUnavailable, message)
 }

@@ -1,7 +1,9 @@
-//! Estimates what the requests of each identity to this proxy have stored on the nodes.
+//! Estimates and limits what the requests of each identity to this proxy have stored on the nodes.
 //!
-//! Nodes keep the token of each key for an hour after its last use, an entry for each reader and each holder of permits,
-//! a record of each release that has found nothing, and the last run of each job.
+//! Nodes keep the token of each key for an hour after its last use, an entry for each reader and each holder of
+//! permits, a record of each release that has found nothing, and the last run of each job.
+//!
+//! [`Storage`] has an [`Account`] for each identity, and [`StorageLimit`] chooses the limit.
 //!
 //! Invariant: without a limit, the memory for an identity is constant. With one, it is a fraction of the limit, and of
 //! what the identity holds.
@@ -243,9 +245,7 @@ impl Storage {
     }
 }
 
-//~ Chooses the most that one identity may store on each node through this proxy.
-
-/// The limit of each identity.
+/// Chooses the most that one identity may store on each node through this proxy.
 pub(crate) enum StorageLimit {
     /// That of `--identity-max-stored`, or none.
     Fixed(Option<usize>),

@@ -3,6 +3,8 @@
 //! A node's server may change. So a connection is replaced after each error, and whenever the lock client has
 //! connected anew: a replaced primary may still answer.
 //!
+//! [`Store`] has all nodes, and each [`Node`] has its connection. The last functions wait for the replicas of a node.
+//!
 //! Invariant: once the first attempt to connect is over, each call to a node ends within a few seconds. While a node
 //! does not respond, one attempt at a time tries to connect, and all other calls get an error at once. So calls to a
 //! node that hangs don't pile up. An attempt that waits for DNS goes on without its caller, and serves the next call.
@@ -45,21 +47,6 @@ pub(super) enum Unconfirmed {
 pub(crate) struct Store {
     nodes: Arc<[Arc<Node>]>,
     losses: watch::Sender<()>,
-}
-
-/// One node.
-pub(super) struct Node {
-    data: DataNode,
-    /// With the number of the lock client's sessions when it was opened.
-    connection: Arc<Mutex<Option<(u64, MultiplexedConnection)>>>,
-    /// Whether the first attempt to connect has succeeded.
-    first_attempt: OnceCell<bool>,
-    /// Whether the last call failed.
-    is_down: AtomicBool,
-    /// The message for clients if the last attempt to connect has failed because of a certificate.
-    certificate_problem: parking_lot::Mutex<Option<&'static str>>,
-    /// Notified when the node has got the deleted API keys again. It may lack other data, too.
-    pub(super) was_incomplete: Notify,
 }
 
 impl Store {
@@ -145,6 +132,31 @@ impl Store {
         let _ = timeout(GRACE, others).await;
         Ok(received)
     }
+}
+
+#[cfg(test)]
+impl Store {
+    pub(super) async fn at(urls: &[String]) -> Self {
+        use everlock::internal::prelude::*;
+
+        let cluster = everlock::Redlock::builder().node_urls(urls).cluster().unwrap();
+        Self::new(cluster.data_nodes().await.unwrap())
+    }
+}
+
+/// One node.
+pub(super) struct Node {
+    data: DataNode,
+    /// With the number of the lock client's sessions when it was opened.
+    connection: Arc<Mutex<Option<(u64, MultiplexedConnection)>>>,
+    /// Whether the first attempt to connect has succeeded.
+    first_attempt: OnceCell<bool>,
+    /// Whether the last call failed.
+    is_down: AtomicBool,
+    /// The message for clients if the last attempt to connect has failed because of a certificate.
+    certificate_problem: parking_lot::Mutex<Option<&'static str>>,
+    /// Notified when the node has got the deleted API keys again. It may lack other data, too.
+    pub(super) was_incomplete: Notify,
 }
 
 impl Node {
@@ -265,20 +277,10 @@ fn history(server: &InfoDict, replication: &InfoDict) -> Option<String> {
     server.get::<String>("run_id").filter(|_| field("role") != "slave").map(|run| run + &promotion)
 }
 
-#[cfg(test)]
-impl Store {
-    pub(super) async fn at(urls: &[String]) -> Self {
-        use everlock::internal::prelude::*;
-
-        let cluster = everlock::Redlock::builder().node_urls(urls).cluster().unwrap();
-        Self::new(cluster.data_nodes().await.unwrap())
-    }
-}
-
-//~ Waits until the replicas of a node have its writes, so that no failover loses them.
-//~
-//~ Invariant: each `WAIT` follows a write on its connection. Newer servers wait only for the connection's own writes,
-//~ and a script that is repeated may write nothing.
+// These functions wait until the replicas of a node have its writes, so that no failover loses them.
+//
+// Invariant: each `WAIT` follows a write on its connection. Newer servers wait only for the connection's own writes,
+// and a script that is repeated may write nothing.
 
 /// How long to wait. It is a part of the time for a call.
 const WAIT_MILLIS: u64 = 600;

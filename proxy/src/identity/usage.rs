@@ -4,6 +4,8 @@
 //! that is killed loses the counts of about one second. If the nodes have not stored any counts for
 //! [`MAX_DELAY`], acquires are refused.
 //!
+//! [`UsageCounters`] has a [`Counter`] for each licence. The last functions name and read the fields on the nodes.
+//!
 //! Invariant: each attempt is counted in exactly one field on the nodes, and no count decreases.
 
 pub(super) mod report;
@@ -37,47 +39,6 @@ const IDLE: Duration = Duration::from_hours(6);
 pub(crate) struct UsageCounters {
     store: UsageStore,
     all: Mutex<HashMap<UsageRecord, Arc<Counter>>>,
-}
-
-/// The attempts of one licence.
-struct Counter {
-    record: UsageRecord,
-    /// A random id, so that no later counter writes to the same fields.
-    id: String,
-    counts: Mutex<Counts>,
-    /// When the last exchange with the nodes began, and its result. Locked during an exchange.
-    exchanged: tokio::sync::Mutex<Option<(Moment, Result<(), Unavailable>)>>,
-}
-
-struct Counts {
-    /// Attempts that the nodes don't have yet.
-    new: u64,
-    /// Attempts in this counter's field of `day`.
-    stored: u64,
-    day: u64,
-    /// Attempts of all processes at the last exchange. `None` before the first one.
-    total: Option<u64>,
-    /// The time of the first failed exchange since the last successful one.
-    failing_since: Option<Moment>,
-    used_at: Moment,
-    /// The acquires in progress, by number, each with the attempts that were already counted.
-    running: HashMap<u64, (AttemptCounter, u64)>,
-    next_number: u64,
-}
-
-/// Counts the attempts of an acquire until it is dropped.
-pub(crate) struct Metered {
-    counter: Arc<Counter>,
-    number: u64,
-}
-
-impl Drop for Metered {
-    fn drop(&mut self) {
-        let mut counts = self.counter.counts.lock();
-        if let Some((attempts, counted)) = counts.running.remove(&self.number) {
-            counts.new += u64::from(attempts.made()).saturating_sub(counted);
-        }
-    }
 }
 
 impl UsageCounters {
@@ -231,6 +192,16 @@ fn unknown() -> Problem {
     Problem::new(Code::Unavailable, message)
 }
 
+/// The attempts of one licence.
+struct Counter {
+    record: UsageRecord,
+    /// A random id, so that no later counter writes to the same fields.
+    id: String,
+    counts: Mutex<Counts>,
+    /// When the last exchange with the nodes began, and its result. Locked during an exchange.
+    exchanged: tokio::sync::Mutex<Option<(Moment, Result<(), Unavailable>)>>,
+}
+
 impl Counter {
     /// Whether the counter was used within this time, or has counts that the nodes don't have.
     fn is_used_within(&self, time: Duration, now: Moment) -> bool {
@@ -238,6 +209,22 @@ impl Counter {
         let has_work = counts.new > 0 || !counts.running.is_empty();
         has_work || now.saturating_since(counts.used_at) < time
     }
+}
+
+struct Counts {
+    /// Attempts that the nodes don't have yet.
+    new: u64,
+    /// Attempts in this counter's field of `day`.
+    stored: u64,
+    day: u64,
+    /// Attempts of all processes at the last exchange. `None` before the first one.
+    total: Option<u64>,
+    /// The time of the first failed exchange since the last successful one.
+    failing_since: Option<Moment>,
+    used_at: Moment,
+    /// The acquires in progress, by number, each with the attempts that were already counted.
+    running: HashMap<u64, (AttemptCounter, u64)>,
+    next_number: u64,
 }
 
 impl Counts {
@@ -256,15 +243,31 @@ impl Counts {
     }
 }
 
-//~ The fields of a usage record that count attempts. `scripts/usage.lua` reads them by the same rules.
-//~
-//~ - `c:<day>:<counter>`: the attempts of one counter on one day.
-//~ - `c:<day>`: the sum of all days until then.
-//~ - `c:<16 hex digits>`: the attempts of a counter of release 0.1.0. The script copies it to `u:<16 hex digits>`, and
-//~   only the copy counts, as in 0.10.0. Stored data may have the original, the copy or both.
-//~ - `u:<counter>`, and all other fields that begin with `c:`: attempts without a day. They are never summed up.
-//~
-//~ Invariant: each attempt counts in exactly one field.
+/// Counts the attempts of an acquire until it is dropped.
+pub(crate) struct Metered {
+    counter: Arc<Counter>,
+    number: u64,
+}
+
+impl Drop for Metered {
+    fn drop(&mut self) {
+        let mut counts = self.counter.counts.lock();
+        if let Some((attempts, counted)) = counts.running.remove(&self.number) {
+            counts.new += u64::from(attempts.made()).saturating_sub(counted);
+        }
+    }
+}
+
+// These functions name and read the fields of a usage record that count attempts. `scripts/usage.lua` reads them by the
+// same rules.
+//
+// - `c:<day>:<counter>`: the attempts of one counter on one day.
+// - `c:<day>`: the sum of all days until then.
+// - `c:<16 hex digits>`: the attempts of a counter of release 0.1.0. The script copies it to `u:<16 hex digits>`, and
+//   only the copy counts, as in 0.10.0. Stored data may have the original, the copy or both.
+// - `u:<counter>`, and all other fields that begin with `c:`: attempts without a day. They are never summed up.
+//
+// Invariant: each attempt counts in exactly one field.
 
 /// The prefix of fields with attempts.
 const ATTEMPTS: &str = "c:";

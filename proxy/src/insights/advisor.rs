@@ -1,5 +1,8 @@
 //! Advises leases, delays and retries for a group of keys, from the samples of its requests.
 //!
+//! [`advise`] combines the advice on the lease, on the retries and, by a [`Replay`], on the delay. The result is an
+//! [`Advice`].
+//!
 //! Invariant: [`advise`] is a pure function that changes no settings. It never panics, and all its numbers are
 //! finite, whatever the samples are.
 
@@ -20,8 +23,8 @@ use self::samples::{LONGEST, Pause, float, integer};
 const SATURATED: f64 = 0.8;
 /// The smallest number of waits for advice on the delay.
 const MIN_WAITS: u64 = 50;
-/// If more acquires gave up, nothing is predicted. With enough retries they hold the lock, too, and the samples don't show
-/// how much longer all others then wait.
+/// If more acquires gave up, nothing is predicted. With enough retries they hold the lock, too, and the samples don't
+/// show how much longer all others then wait.
 const MOST_GIVEN_UP: f64 = 0.05;
 /// One acquire in a thousand may give up.
 pub(crate) const DEFAULT_FAILURE: f64 = 0.001;
@@ -146,9 +149,9 @@ fn needs(samples: &Samples, holds: u64) -> Vec<Need> {
     missing.map(|(what, have, enough)| Need { what, have, more: enough - have }).collect()
 }
 
-//~ Advises a lease that is long enough for nearly all holds.
-//~
-//~ Invariant: the lease without renewal is never below the 99.9th percentile of the holds.
+// These functions advise a lease that is long enough for nearly all holds.
+//
+// Invariant: the lease without renewal is never below the 99.9th percentile of the holds.
 
 /// The smallest number of holds for advice.
 const MIN_HOLDS: u64 = 100;
@@ -209,10 +212,10 @@ const fn round_up(millis: u64) -> u64 {
     millis.div_ceil(unit) * unit
 }
 
-//~ Estimates the number of retries with which only a given share of acquires gives up.
-//~
-//~ If an acquire gave up, only a lower bound of its wait is known. So the waits above the median are modelled
-//~ as exponential, with the maximum likelihood estimate of the rate.
+// These functions estimate the number of retries with which only a given share of acquires gives up.
+//
+// If an acquire gave up, only a lower bound of its wait is known. So the waits above the median are modelled
+// as exponential, with the maximum likelihood estimate of the rate.
 
 /// Future waits may be longer than the recorded ones.
 const RETRIES_HEADROOM: f64 = 1.2;
@@ -251,14 +254,6 @@ fn above(waits: &Histogram, bound: f64) -> (f64, f64) {
     longer.fold((0.0, 0.0), |(all, time), (excess, count)| (all + count, time + excess * count))
 }
 
-//~ Estimates the attempts with other delays, by replaying the times until the lock was free.
-//~
-//~ These times depend on the holders, not on the delay, so the advice stays the same after it was followed.
-//~ The estimates are scaled to match the measurements of the current setting: some requests wait for several
-//~ holders, and releases wake others early.
-//~
-//~ It predicts no waits. As long as releases wake the waiters, the holders decide how long these take.
-
 /// The delays that are compared, in milliseconds.
 const DELAYS: [u64; 25] = [
     5, 10, 15, 20, 30, 50, 70, 100, 150, 200, 300, 400, 500, 700, 1_000, 1_500, 2_000, 3_000,
@@ -274,6 +269,13 @@ const WOKEN: f64 = 0.1;
 const MAX_ESTIMATE: f64 = 1e9;
 const MAX_SCALE: f64 = 1e6;
 
+/// Estimates the attempts with other delays, by replaying the times until the lock was free.
+///
+/// These times depend on the holders, not on the delay, so the advice stays the same after it was followed.
+/// The estimates are scaled to match the measurements of the current setting: some requests wait for several
+/// holders, and releases wake others early.
+///
+/// It predicts no waits. As long as releases wake the waiters, the holders decide how long these take.
 struct Replay<'a> {
     time_to_free: &'a Histogram,
     /// The share of acquires that found the lock held.
@@ -374,8 +376,7 @@ fn ratio(measured: f64, estimated: f64) -> f64 {
     if ratio.is_finite() && ratio > 0.0 { ratio.min(MAX_SCALE) } else { 1.0 }
 }
 
-//~ The advice for a group of keys, as `/insights` and `everlock tune --json` have it.
-
+/// The advice for a group of keys, as `/insights` and `everlock tune --json` have it.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Advice {

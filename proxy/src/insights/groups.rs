@@ -2,6 +2,9 @@
 //!
 //! The samples of a group are those of the current period and of the previous one. The time is an argument of
 //! each function.
+//!
+//! [`Groups`] has the [`Periods`] of each group, [`group_name`] names the group of a key, and [`Occupancy`] measures
+//! the time for which a key was held.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
@@ -38,26 +41,6 @@ pub(super) struct Groups {
     grants: HashMap<u64, (Moment, Duration)>,
     swept: Option<Moment>,
     hasher: RandomState,
-}
-
-#[derive(Debug)]
-pub(super) struct Periods {
-    /// The start of the previous period, or of the current one if there is no other.
-    since: Moment,
-    current_since: Moment,
-    current: SampledPeriod,
-    previous: SampledPeriod,
-}
-
-#[derive(Debug)]
-struct SampledPeriod {
-    samples: Samples,
-    /// The durations of acquires that found the lock free.
-    round_trips: Histogram,
-    held: Duration,
-    /// Microseconds, by the hash of the key.
-    held_by_key: Busiest<u64, ()>,
-    keys: HashSet<u64>,
 }
 
 impl Groups {
@@ -154,6 +137,15 @@ pub(super) fn group_of((identity, key): &Name) -> Name {
     (identity.clone(), group_name(key).into())
 }
 
+#[derive(Debug)]
+pub(super) struct Periods {
+    /// The start of the previous period, or of the current one if there is no other.
+    since: Moment,
+    current_since: Moment,
+    current: SampledPeriod,
+    previous: SampledPeriod,
+}
+
 impl Periods {
     fn new(since: Moment) -> Self {
         Self {
@@ -194,6 +186,17 @@ impl Periods {
         all.window_ms = millis_up(now.saturating_since(self.since));
         all
     }
+}
+
+#[derive(Debug)]
+struct SampledPeriod {
+    samples: Samples,
+    /// The durations of acquires that found the lock free.
+    round_trips: Histogram,
+    held: Duration,
+    /// Microseconds, by the hash of the key.
+    held_by_key: Busiest<u64, ()>,
+    keys: HashSet<u64>,
 }
 
 impl SampledPeriod {
@@ -249,16 +252,15 @@ impl SampledPeriod {
     }
 }
 
-//~ Names the group of a key, by replacing the parts that count or identify.
-//~
-//~ A UUID becomes `{uuid}`, a hexadecimal word of 16 or more digits `{hex}`, and any other number `#`. So
-//~ `order:1041:pay` and `order:7:pay` are in the group `order:#:pay`.
-
 /// Longer names are cut off, and end with `…`.
 const MAX_BYTES: usize = 96;
 const UUID_BYTES: usize = 36;
 const MIN_HEX_DIGITS: usize = 16;
 
+/// Names the group of a key, by replacing the parts that count or identify.
+///
+/// A UUID becomes `{uuid}`, a hexadecimal word of 16 or more digits `{hex}`, and any other number `#`. So
+/// `order:1041:pay` and `order:7:pay` are in the group `order:#:pay`.
 fn group_name(key: &str) -> String {
     let mut name = String::new();
     let (mut rest, mut is_in_word) = (key, false);
@@ -295,12 +297,11 @@ fn identifier(text: &str) -> Option<(&'static str, usize)> {
     (is_id && !continues(rest)).then_some(("{hex}", word.len()))
 }
 
-//~ The time for which a key was held. Holds that overlap, such as those of readers, count once.
-
 /// A hold that covers more of the earlier ones counts some time twice.
 const MAX_SPANS: usize = 64;
 
-/// The latest spans of time in which a key was held. They don't overlap, and the last one is the latest.
+/// The latest spans of time in which a key was held. They don't overlap, and the last one is the latest. So holds that
+/// overlap, such as those of readers, count once in the time for which the key was held.
 #[derive(Debug, Default)]
 pub(super) struct Occupancy(VecDeque<(Moment, Moment)>);
 

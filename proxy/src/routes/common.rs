@@ -17,10 +17,9 @@ use crate::insights::TroubleKind;
 use crate::problem::Problem;
 use crate::telemetry;
 
-//~ Converts the errors of the library into those of the HTTP API.
-
-/// Converts the error of a lock operation. `softFail` applies to errors of the lock, not to errors of the
-/// request or the proxy. Messages of the nodes are only logged, since they contain addresses.
+/// Converts the library's error of a lock operation into that of the HTTP API. `softFail` applies to errors of the
+/// lock, not to errors of the request or the proxy. Messages of the nodes are only logged, since they contain
+/// addresses.
 pub(crate) fn failure(
     app: &App,
     operation: &'static str,
@@ -61,12 +60,10 @@ pub(crate) fn failure(
     Problem { free_in: free_in(error), soft_fail, ..Problem::new(code, message) }
 }
 
-//~ Short hashes of keys and uuids, for the log and the console.
-
 /// Enough to distinguish the holders of one lock.
 const FINGERPRINT_BYTES: usize = 6;
 
-/// Stands for a key or a uuid, where these must not appear.
+/// Stands for a key or a uuid, where these must not appear. It is a short hash, for the log and the console.
 pub(crate) fn fingerprint(text: &str) -> String {
     data_encoding::HEXLOWER.encode(&digest(&SHA256, text.as_bytes()).as_ref()[..FINGERPRINT_BYTES])
 }

@@ -142,7 +142,7 @@ pub(crate) fn is_blank(value: &OsStr) -> bool {
     value.to_str().is_some_and(|text| text.trim().is_empty())
 }
 
-//~ Durations, as people type them and as messages show them.
+// These functions parse durations as people type them, and format them as messages show them.
 
 /// Parses a duration.
 pub(crate) fn any_duration(text: &str) -> Result<Duration, String> {

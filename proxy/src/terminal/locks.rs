@@ -120,7 +120,8 @@ pub(crate) fn describe_status(status: &StatusResponse) -> String {
     parts.into_iter().flatten().chain(holders).chain(leftovers).chain(ends).collect()
 }
 
-/// The lines about a job, such as `last run: failed with exit code 3 after 12s, began at 2027-01-09T03:00:00Z by web-1`.
+/// The lines about a job, such as
+/// `last run: failed with exit code 3 after 12s, began at 2027-01-09T03:00:00Z by web-1`.
 fn describe_run(run: &LastRun) -> String {
     let at = |millis: u64| timestamp::at(Duration::from_secs(millis / 1_000));
     let outcome = match (run.outcome.as_str(), run.reason.as_deref(), run.exit_code) {

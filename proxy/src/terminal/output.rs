@@ -1,4 +1,4 @@
-//! The output, the errors and the exit codes of all commands.
+//! The output, the tables, the errors and the exit codes of all commands.
 //!
 //! Results are written to standard output, and errors to standard error. With `--json`, errors are also
 //! written to standard output, as an object with a `code`.
@@ -236,7 +236,7 @@ pub(crate) fn print_stderr(message: &dyn Display) {
     let _ = io::stderr().write_all(lines.collect::<String>().as_bytes());
 }
 
-//~ The tables of commands: plain columns, and one line for each row.
+// The tables of commands have plain columns, and one line for each row.
 
 const GAP: u16 = 2;
 

@@ -94,7 +94,7 @@ pub(crate) fn end_by(signal: i32) -> ExitCode {
     ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX))
 }
 
-//~ Finds the signals that this process ignores. The system call for this needs unsafe code.
+// These functions find the signals that this process ignores. The system call for this needs unsafe code.
 
 /// Prints those of its arguments that it can't trap. By POSIX, these are the signals that were ignored when the
 /// shell started.

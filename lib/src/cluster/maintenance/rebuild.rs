@@ -1,8 +1,10 @@
 //! Rebuilds a node that has lost data: copies the held locks from its peers, and lets it vote.
 //!
 //! `protocol/healing/rebuild.rs` decides the value of each lock, and `docs/internals/protocol.md` has the argument. The
-//! node does not vote before the last step, and each write checks the claim. So a rebuild may stall or be dropped at any
-//! await point.
+//! node does not vote before the last step, and each write checks the claim. So a rebuild may stall or be dropped at
+//! any await point.
+//!
+//! [`Rebuild`] takes the steps, and [`Peers`] reads the locks of the other nodes.
 //!
 //! Invariant: the peers are read only after they have the node's new generation and a look-up has found them. They
 //! are checked after the last read.
@@ -49,6 +51,15 @@ const MAX_CONFLICTS: usize = 2_000;
 const NAMES_MEMORY: usize = 16 << 20;
 /// The memory of one name, besides its text.
 const NAME_OVERHEAD: usize = 48;
+
+/// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
+const MAX_TOMBSTONES: usize = 1_000;
+
+/// The most missed releases that are kept until the second pass.
+const MAX_MISSED: usize = 2_000;
+
+/// The value of a lock on each peer.
+type Values<'a> = Vec<Option<&'a StoredLock>>;
 
 /// Why a rebuild ended early.
 enum Stop {
@@ -163,6 +174,7 @@ async fn rebuild_node(
     result.map(|()| rebuild.copied)
 }
 
+/// These methods take the steps of the rebuild.
 impl Rebuild<'_> {
     fn client(&self, node: usize) -> RecoveryClient<'_> {
         let run_id = self.first[node].as_ref().map(|marked| &marked.run.id);
@@ -440,17 +452,7 @@ impl Rebuild<'_> {
     }
 }
 
-//~ Reads locks from the peers of a rebuild, without those that were released (`protocol/healing/rebuild/tombstone.rs`).
-
-/// The most tombstones that are looked up for one page of locks, so that other commands don't wait long.
-const MAX_TOMBSTONES: usize = 1_000;
-
-/// The most missed releases that are kept until the second pass.
-const MAX_MISSED: usize = 2_000;
-
-/// The value of a lock on each peer.
-type Values<'a> = Vec<Option<&'a StoredLock>>;
-
+/// These methods read locks from the peers, without those that were released (`protocol/healing/rebuild/tombstone.rs`).
 impl Rebuild<'_> {
     /// See [`Peers::witness`].
     async fn witness(&mut self, names: &[Resource]) -> Result<Vec<Witness>, Stop> {

@@ -132,12 +132,10 @@ fn lock_of(fence: &str) -> Option<String> {
     Some(format!("{first}{rest}"))
 }
 
-//~ Translates a marker of format 1 into one of format 2.
-//~
-//~ The translation does not depend on the present time or the present run of the server. So clients
-//~ notice a restart or a jump of the clock that happened before the upgrade, or during it.
-
-/// The marker with these fields. `None` if one is missing or invalid.
+/// Translates the fields of a marker of format 1 into a marker of format 2. `None` if one is missing or invalid.
+///
+/// The translation does not depend on the present time or the present run of the server. So clients
+/// notice a restart or a jump of the clock that happened before the upgrade, or during it.
 fn translate(fields: &HashMap<&str, &str>) -> Option<Marker> {
     let field = |name: &str| fields.get(name).copied();
     let number = |name: &str| field(name)?.parse::<u64>().ok();

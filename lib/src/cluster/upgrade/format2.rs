@@ -1,11 +1,14 @@
-//! The step from format 2 to the current one.
+//! The step from format 2 to the current one, for markers, the set of tokens and permits.
 //!
-//! In format 2, the marker has no settings and no generations, a guard is only a time, and tokens may be ahead of the clocks
-//! by the maximum lease. The set of tokens may lack the names of held locks, which a rebuild needs. The step has three parts:
+//! In format 2, the marker has no settings and no generations, a guard is only a time, and tokens may be ahead of the
+//! clocks by the maximum lease. The set of tokens may lack the names of held locks, which a rebuild needs. The step has
+//! three parts:
 //!
 //! 1. [`switch`] writes an *unfinished* marker. Clients refuse that, so an interrupted upgrade is safe.
 //! 2. [`index`] adds the names of all held locks.
 //! 3. [`finish`] lets clients use the node.
+//!
+//! [`convert`] gives permits of format 2 their entries.
 //!
 //! Invariant: a node keeps its votes only at a position that no other node can have, and only if it was not guarded.
 
@@ -202,17 +205,17 @@ pub(super) async fn finish(server: &mut Server, run: &ServerRun) -> Result<(), F
     Ok(())
 }
 
-//~ Gives permits of format 2 their entries. Nodes of the current format may have such permits, too.
-//~
-//~ Each of them is a lock of its own, with the suffix `~permit` and its number. Its holder has also renewed the *sign*: a
-//~ lock whose owner is the number of permits. Nodes refuse writers and new entries while they have the sign, until this step has
-//~ [marked it](crate::protocol::stored).
-//~
-//~ No program that may run beside this one renews the old keys, so they end with their leases.
-//~
-//~ Invariant: a node's sign is marked only if the node has an entry of each permit that any node of a voting quorum has,
-//~ for its longest lease there. A permit and its sign may be on different quorums. `testing/model/src/permits.rs` explores
-//~ this.
+// These functions give permits of format 2 their entries. Nodes of the current format may have such permits, too.
+//
+// Each such permit is a lock of its own, with the suffix `~permit` and its number. Its holder has also renewed the
+// *sign*: a lock whose owner is the number of permits. Nodes refuse writers and new entries while they have the sign,
+// until this step has marked it (`protocol::stored`).
+//
+// No program that may run beside this one renews the old keys, so they end with their leases.
+//
+// Invariant: a node's sign is marked only if the node has an entry of each permit that any node of a voting quorum has,
+// for its longest lease there. A permit and its sign may be on different quorums. `testing/model/src/permits.rs`
+// explores this.
 
 const CONVERT: &str = include_str!("permits/convert.lua");
 /// The highest number of permits, which is also that of readers.
@@ -299,8 +302,8 @@ async fn convert_name(
     .await
 }
 
-/// The field, the head, the total and the number of each permit's entry. Those that most nodes have come first, so that a
-/// value of a failed attempt does not take a holder's place.
+/// The field, the head, the total and the number of each permit's entry. Those that most nodes have come first, so that
+/// a value of a failed attempt does not take a holder's place.
 fn entries(seen: &[&NameOnNode]) -> Vec<[String; 4]> {
     let totals = seen.iter().filter_map(|it| Entry::parse(it.sign.as_ref()?)?.1.parse().ok());
     let total: u16 = totals.min().unwrap_or(MOST_PERMITS);

@@ -19,6 +19,9 @@ const LONG_PAUSE: Duration = Duration::from_mins(2);
 /// The most moves that are listed. The next run lists the rest.
 const LISTED_MOVES: usize = 8;
 
+const UPGRADE_NOTE: &str = "so that a planned failover costs seconds and no lock, run `everlock cluster upgrade` \
+    once no client of 0.10.0 is left";
+
 /// A node, or a primary of a Redis Cluster.
 #[derive(Clone, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -99,47 +102,7 @@ pub(super) struct Deployment {
     pub(super) if_empty: String,
 }
 
-/// What `cluster status` says below its table, and in `deployment` of its JSON.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Assessment {
-    /// `server`, `sentinel`, `nodes` or `redis-cluster`.
-    kind: &'static str,
-    summary: String,
-    /// Failures during which locks work.
-    survives: Vec<String>,
-    /// Failures that stop locks, with the length of the pause.
-    pauses: Vec<String>,
-    /// Failures in which holders lose their locks.
-    ends: Vec<String>,
-    /// What must be true so that no lock gets a second holder.
-    needs: Vec<String>,
-    /// What the settings give up of the guarantee.
-    warnings: Vec<String>,
-    change: Vec<String>,
-}
-
-impl Assessment {
-    pub(super) fn lines(&self) -> Vec<String> {
-        let sections = [
-            ("survives", &self.survives),
-            ("pauses", &self.pauses),
-            ("ends", &self.ends),
-            ("needs", &self.needs),
-            ("warning", &self.warnings),
-            ("change", &self.change),
-        ];
-        let lines = sections
-            .into_iter()
-            .flat_map(|(title, texts)| texts.iter().map(move |text| format!("{title}: {text}")));
-        std::iter::once(format!("set-up: {}", self.summary)).chain(lines).collect()
-    }
-}
-
-/// `1 node` or `2 nodes`.
-pub(super) fn counted(count: usize, one: &str, many: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
-}
-
+/// These methods assess a deployment as a whole.
 impl Deployment {
     pub(super) fn assess(&self) -> Assessment {
         let mut said = Assessment::default();
@@ -346,41 +309,7 @@ impl Deployment {
     }
 }
 
-//~ What a single node survives.
-
-const UPGRADE_NOTE: &str = "so that a planned failover costs seconds and no lock, run `everlock cluster upgrade` \
-    once no client of 0.10.0 is left";
-
-/// What a failover of a single node with reclaims does to its holders, if its URL has no fence.
-fn failover_note(url: &str, counts_on_evidence: bool) -> String {
-    let separator = if url.contains('?') { '&' } else { '?' };
-    let when = if counts_on_evidence { " after a crash" } else { "" };
-    format!(
-        "holders lose their locks in a failover{when}: use a Sentinel URL, or add {separator}failover=fenced if no \
-         client can write to an old primary (DNS does not ensure that): '{}'",
-        url_with(url, "failover=fenced")
-    )
-}
-
-/// For how long clients may reach an old server.
-fn old_server_note(stale_time: Duration) -> String {
-    format!(
-        "DNS and load balancers must stop leading clients to an old server within {}; if they need longer, \
-         give the URL that time, as in stale=10m",
-        shown(stale_time)
-    )
-}
-
-/// What a single node with reclaims gives up if its recovery wait is shorter than its maximum lease.
-fn short_pause_note(recovery_wait: Duration) -> String {
-    format!(
-        "each holder with a lease above {} must renew its lock within the pause of {}: if the holder is cut \
-         off or never renews, the lock can get a second holder",
-        shown(recovery_wait),
-        shown(recovery_wait + SHORT_DISCOVERY)
-    )
-}
-
+/// These methods say what a single node survives.
 impl Deployment {
     fn one_node(&self, server: &AssessedServer, said: &mut Assessment) -> usize {
         if server.has_sentinels {
@@ -524,6 +453,77 @@ impl Deployment {
             said.needs.extend(server.outwaited().map(old_server_note));
         }
     }
+}
+
+/// What `cluster status` says below its table, and in `deployment` of its JSON.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct Assessment {
+    /// `server`, `sentinel`, `nodes` or `redis-cluster`.
+    kind: &'static str,
+    summary: String,
+    /// Failures during which locks work.
+    survives: Vec<String>,
+    /// Failures that stop locks, with the length of the pause.
+    pauses: Vec<String>,
+    /// Failures in which holders lose their locks.
+    ends: Vec<String>,
+    /// What must be true so that no lock gets a second holder.
+    needs: Vec<String>,
+    /// What the settings give up of the guarantee.
+    warnings: Vec<String>,
+    change: Vec<String>,
+}
+
+impl Assessment {
+    pub(super) fn lines(&self) -> Vec<String> {
+        let sections = [
+            ("survives", &self.survives),
+            ("pauses", &self.pauses),
+            ("ends", &self.ends),
+            ("needs", &self.needs),
+            ("warning", &self.warnings),
+            ("change", &self.change),
+        ];
+        let lines = sections
+            .into_iter()
+            .flat_map(|(title, texts)| texts.iter().map(move |text| format!("{title}: {text}")));
+        std::iter::once(format!("set-up: {}", self.summary)).chain(lines).collect()
+    }
+}
+
+/// `1 node` or `2 nodes`.
+pub(super) fn counted(count: usize, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
+
+/// What a failover of a single node with reclaims does to its holders, if its URL has no fence.
+fn failover_note(url: &str, counts_on_evidence: bool) -> String {
+    let separator = if url.contains('?') { '&' } else { '?' };
+    let when = if counts_on_evidence { " after a crash" } else { "" };
+    format!(
+        "holders lose their locks in a failover{when}: use a Sentinel URL, or add {separator}failover=fenced if no \
+         client can write to an old primary (DNS does not ensure that): '{}'",
+        url_with(url, "failover=fenced")
+    )
+}
+
+/// For how long clients may reach an old server.
+fn old_server_note(stale_time: Duration) -> String {
+    format!(
+        "DNS and load balancers must stop leading clients to an old server within {}; if they need longer, \
+         give the URL that time, as in stale=10m",
+        shown(stale_time)
+    )
+}
+
+/// What a single node with reclaims gives up if its recovery wait is shorter than its maximum lease.
+fn short_pause_note(recovery_wait: Duration) -> String {
+    format!(
+        "each holder with a lease above {} must renew its lock within the pause of {}: if the holder is cut \
+         off or never renews, the lock can get a second holder",
+        shown(recovery_wait),
+        shown(recovery_wait + SHORT_DISCOVERY)
+    )
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `everlock cluster init`.
+//! `everlock cluster init`: initialises the nodes, and may ask the operator whether empty servers are new.
 //!
 //! It waits only for nodes that do not respond. It returns other errors at once.
 
@@ -291,7 +291,7 @@ fn lines(done: &Initialised, overview: Option<&Overview>, groups: Option<usize>)
     lines
 }
 
-//~ Asks the operator of `cluster init` whether empty servers are new.
+// These functions ask the operator whether empty servers are new.
 
 const QUESTION: &str = "These servers are empty. If they have lost their data, locks may still be held, so new \
     locks must pause first.\nAre they new, so that no lock has ever been held on them? [y/N] ";

@@ -1,4 +1,7 @@
-//! One row in the state of the nodes: a node, or a primary of a Redis Cluster with all its nodes.
+//! What the state of the nodes shows: the rows, the connected clients, and the times without votes.
+//!
+//! A [`NodeRow`] is a node, or a primary of a Redis Cluster with all its nodes. [`Clients`] says who is connected to
+//! the servers, by version. A [`Period`] says when a node last did not vote, or when that has paused new locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -87,20 +90,6 @@ pub(super) struct NodeRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) clients: Vec<Clients>,
 }
-
-/// A node in a Redis Cluster.
-#[derive(Clone, Serialize)]
-struct Slot {
-    #[serde(rename = "slot")]
-    number: u16,
-    /// From 1 on.
-    group: usize,
-    state: &'static str,
-    votes: bool,
-}
-
-/// The slot of a node, the index of its group, and its own row if the nodes are initialised.
-pub(super) type Placed<'a> = (u16, usize, Option<&'a NodeRow>);
 
 impl NodeRow {
     pub(super) fn of(status: &NodeStatus) -> Self {
@@ -278,7 +267,19 @@ impl NodeRow {
     }
 }
 
-//~ Who is connected to the servers, by version.
+/// A node in a Redis Cluster.
+#[derive(Clone, Serialize)]
+struct Slot {
+    #[serde(rename = "slot")]
+    number: u16,
+    /// From 1 on.
+    group: usize,
+    state: &'static str,
+    votes: bool,
+}
+
+/// The slot of a node, the index of its group, and its own row if the nodes are initialised.
+pub(super) type Placed<'a> = (u16, usize, Option<&'a NodeRow>);
 
 /// The text names at most so many hosts of one version.
 const MOST_HOSTS: usize = 5;
@@ -315,9 +316,7 @@ impl Clients {
     }
 }
 
-//~ When the nodes last did not vote, and when that has paused new locks. The markers keep only the last time of each node.
-
-/// A time without votes, as `--json` prints it.
+/// A time without votes, as `--json` prints it. The markers keep only the last such time of each node.
 #[derive(Clone, Serialize)]
 pub(super) struct Period {
     /// Absent after an eviction.

@@ -1,4 +1,4 @@
-//! Renews the lock of a command.
+//! Renews the lock of a command: [`HeldLock`] makes the renewals, and [`Schedule`] says when.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -217,11 +217,6 @@ impl<'a> HeldLock<'a> {
     }
 }
 
-//~ When the lock of a command is renewed.
-//~
-//~ The command is ended `--kill-after` before the end of the validity, so it has less time for an outage than the holder
-//~ of a library. It therefore renews sooner, and never later than in `testing/scenarios/renewals.json`.
-
 /// The lock is renewed this often within the usable part of the lease, so that an outage may take most of it.
 const RENEWALS: u32 = 5;
 /// After a failure, it is tried this often within that time.
@@ -231,6 +226,10 @@ const SHORTEST_WITHIN: Duration = Duration::from_millis(100);
 /// The shortest time after which a renewal is slow.
 const SHORTEST_SLOW: Duration = Duration::from_millis(50);
 
+/// Decides when the lock of a command is renewed.
+///
+/// The command is ended `--kill-after` before the end of the validity, so it has less time for an outage than the
+/// holder of a library. It therefore renews sooner, and never later than in `testing/scenarios/renewals.json`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     /// The lease without `--kill-after`.

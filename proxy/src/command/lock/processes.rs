@@ -1,5 +1,7 @@
 //! All processes of the command, as everlock sees them through the warden.
 //!
+//! [`Processes`] stands for the command and its descendants. [`Leftovers`] asks those to end that a signal has left.
+//!
 //! Invariant: if the warden ends before them, they are killed, since nothing else could do that after the end of
 //! everlock.
 
@@ -150,11 +152,6 @@ impl Processes {
     }
 }
 
-//~ Asks the processes to end that are left after a signal has ended the command.
-//~
-//~ Invariant: each process group gets SIGTERM once, and never SIGKILL. So a process has all the time that it
-//~ needs to clean up, while everlock keeps the lock.
-
 /// How often to search for new orphans. No signal reports them.
 const SEARCH_EVERY: Duration = Duration::from_millis(250);
 /// After this time, everlock says why it does not exit.
@@ -162,6 +159,10 @@ const SHOW_AFTER: Duration = Duration::from_secs(5);
 /// More process ids are not shown.
 const MAX_SHOWN: usize = 10;
 
+/// Asks the processes to end that are left after a signal has ended the command.
+///
+/// Invariant: each process group gets SIGTERM once, and never SIGKILL. So a process has all the time that it
+/// needs to clean up, while everlock keeps the lock.
 pub(super) struct Leftovers {
     /// When the command's own group gets SIGTERM. `None` if it has got it.
     terminate_at: Option<Moment>,

@@ -3,6 +3,9 @@
 //! It has its own process group, so signals for everlock's job don't reach it. On Linux it adopts orphans, so
 //! all processes of the command stay its descendants, and the kernel kills the command if the warden ends.
 //!
+//! [`Order`] and [`Event`] are its messages, and [`Warden`] is its state. The last functions find the descendants of a
+//! process.
+//!
 //! Invariant: all processes of the command get SIGKILL when everlock ends without [`Order::Leave`], or when the
 //! last validity that it has sent ends.
 
@@ -232,15 +235,31 @@ pub(super) fn exists(group: Pid) -> bool {
     test_kill_process_group(group) != Err(Errno::SRCH)
 }
 
-//~ Finds the descendants of a process, whichever process group or session they are in.
-//~
-//~ It reads Linux's `/proc`. On other systems, no descendants are found.
+// These functions find the descendants of a process, whichever process group or session they are in.
+//
+// They read Linux's `/proc`. On other systems, no descendants are found.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) id: Pid,
     pub(super) parent: Pid,
     pub(super) group: Pid,
+}
+
+impl Process {
+    pub(super) fn signal(&self, signals: &[Signal]) {
+        for signal in signals {
+            // This fails if the process has ended, or belongs to another user.
+            let _ = kill_process(self.id, *signal);
+        }
+    }
+
+    /// Reads `/proc/ID/stat`. The name in its parentheses may have any bytes.
+    fn parse(id: Pid, stat: &[u8]) -> Option<Self> {
+        let fields = stat.rsplit(|byte| *byte == b')').next()?;
+        let mut ids = str::from_utf8(fields).ok()?.split_whitespace().skip(1).map(parse_id);
+        Some(Self { id, parent: ids.next()??, group: ids.next()?? })
+    }
 }
 
 /// The descendants of `root`, parents first, without the processes in `except` and their descendants.
@@ -267,22 +286,6 @@ pub(super) fn signal(group: Option<Pid>, find: impl FnOnce() -> Vec<Process>, si
     }
     for process in find().iter().filter(|process| Some(process.group) != group) {
         process.signal(signals);
-    }
-}
-
-impl Process {
-    pub(super) fn signal(&self, signals: &[Signal]) {
-        for signal in signals {
-            // This fails if the process has ended, or belongs to another user.
-            let _ = kill_process(self.id, *signal);
-        }
-    }
-
-    /// Reads `/proc/ID/stat`. The name in its parentheses may have any bytes.
-    fn parse(id: Pid, stat: &[u8]) -> Option<Self> {
-        let fields = stat.rsplit(|byte| *byte == b')').next()?;
-        let mut ids = str::from_utf8(fields).ok()?.split_whitespace().skip(1).map(parse_id);
-        Some(Self { id, parent: ids.next()??, group: ids.next()?? })
     }
 }
 

@@ -208,7 +208,8 @@ fn sections(mut rest: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// A date or a time as TOML writes it, in microseconds since 1970. A date is its beginning, and the default zone is UTC.
+/// A date or a time as TOML writes it, in microseconds since 1970. A date is its beginning, and the default zone is
+/// UTC.
 fn expiry(text: &str) -> Option<u64> {
     let text = text::trim(text);
     // `date +%z` writes the zone without a colon.

@@ -1,4 +1,4 @@
-//! Stores usage on the nodes, in one hash for each licence.
+//! Stores usage on the nodes, in one hash for each licence, and finds unreported usage that the index lacks.
 //!
 //! Each [`Counter`](super::Counter) writes its own field for each day, `c:<day>:<counter>`, to all
 //! nodes. A majority has to confirm it. A reader takes the highest value of each field, and then writes
@@ -154,13 +154,13 @@ fn raise<'a>(fields: &mut Fields, others: impl IntoIterator<Item = (&'a String, 
     }
 }
 
-//~ Finds usage of release 0.1.0 that was never reported, and that the index does not list any more.
-//~
-//~ Proxies of release 0.2.0 did not count that usage, so they removed its records from the index. A record returns
-//~ there with the next use of its licence. For the other records, `everlock cluster upgrade` adds entries without
-//~ a customer, and the proxy that reports looks the customers up.
-//~
-//~ Invariant: no count changes. An entry too many does no harm, since Polar counts each event once.
+// These functions find usage of release 0.1.0 that was never reported, and that the index does not list any more.
+//
+// Proxies of release 0.2.0 did not count that usage, so they removed its records from the index. A record returns
+// there with the next use of its licence. For the other records, `everlock cluster upgrade` adds entries without
+// a customer, and the proxy that reports looks the customers up.
+//
+// Invariant: no count changes. An entry too many does no harm, since Polar counts each event once.
 
 /// Customers that are looked up for each report, so that licences in use are not delayed.
 const LOOK_UPS: usize = 5;

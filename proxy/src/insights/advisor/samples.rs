@@ -1,4 +1,6 @@
 //! The samples of a group of keys: the only input of the advisor.
+//!
+//! [`Samples`] counts the requests, and keeps their durations in [`Histogram`]s.
 
 use std::ops::AddAssign;
 
@@ -45,40 +47,6 @@ pub(crate) struct Samples {
     pub(crate) drift_ppm: u64,
     /// The time that is reserved in addition.
     pub(crate) drift_margin_ms: u64,
-}
-
-/// A setting, and the number of acquires with it.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Used {
-    #[serde(flatten)]
-    pub(crate) setting: Setting,
-    pub(crate) count: u64,
-}
-
-/// The options of an acquire.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct Setting {
-    pub(crate) lease_ms: u64,
-    pub(crate) delay_ms: u64,
-    pub(crate) jitter_ms: u64,
-    pub(crate) retries: u64,
-    pub(crate) fifo: bool,
-}
-
-/// A delay and its jitter, in milliseconds.
-pub(super) type Pause = (u64, u64);
-
-impl Setting {
-    pub(super) const fn pause(&self) -> Pause {
-        (self.delay_ms, self.jitter_ms)
-    }
-
-    /// The longest time that all retries take.
-    pub(super) const fn longest_wait_ms(&self) -> u64 {
-        self.retries.saturating_mul(self.delay_ms.saturating_add(self.jitter_ms))
-    }
 }
 
 impl Samples {
@@ -142,14 +110,48 @@ impl AddAssign<&Self> for Samples {
     }
 }
 
-//~ Counts durations in a bounded number of buckets.
-//~
-//~ Invariant: a bucket stands for its upper bound. So a quantile is never too low, and at most 1 % too high.
+/// A setting, and the number of acquires with it.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Used {
+    #[serde(flatten)]
+    pub(crate) setting: Setting,
+    pub(crate) count: u64,
+}
+
+/// The options of an acquire.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Setting {
+    pub(crate) lease_ms: u64,
+    pub(crate) delay_ms: u64,
+    pub(crate) jitter_ms: u64,
+    pub(crate) retries: u64,
+    pub(crate) fifo: bool,
+}
+
+impl Setting {
+    pub(super) const fn pause(&self) -> Pause {
+        (self.delay_ms, self.jitter_ms)
+    }
+
+    /// The longest time that all retries take.
+    pub(super) const fn longest_wait_ms(&self) -> u64 {
+        self.retries.saturating_mul(self.delay_ms.saturating_add(self.jitter_ms))
+    }
+}
+
+/// A delay and its jitter, in milliseconds.
+pub(super) type Pause = (u64, u64);
 
 /// Longer than any lease or wait. Longer durations count as this one.
 pub(super) const LONGEST: u64 = 7 * 24 * 3_600_000;
 
+/// Counts durations in a bounded number of buckets.
+///
 /// In JSON, it is a list of pairs in any order: `[[milliseconds, count], …]`.
+///
+/// Invariant: a bucket stands for its upper bound. So a quantile is never too low, and at most 1 % too high.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
 pub(crate) struct Histogram(hdrhistogram::Histogram<u32>);

@@ -2,17 +2,17 @@
 //!
 //! Stored API keys may have either as their identity, so one key of a client has two names on the nodes. Every acquire
 //! takes the customer's name first, so waiters, permits and fencing tokens are in one place. Then it takes the user's
-//! name, under which a proxy of 0.10.0 may have renewed the lock alone. Only an acquire shows that a name is free: a node
-//! that has lost its data reports a free lock, but does not vote.
+//! name, under which a proxy of 0.10.0 may have renewed the lock alone. Only an acquire shows that a name is free: a
+//! node that has lost its data reports a free lock, but does not vote.
 //!
-//! This proxy refuses each acquire and extension that does not get the customer's name. That includes those of an API key
-//! with the `user_id` while neither Polar nor the nodes have named the `customer_id`. (The nodes keep both identities with
-//! the licence's usage, for proxies that start while Polar is down.) It also accepts a step or a receipt of one name, which
-//! is then the customer's.
+//! This proxy refuses each acquire and extension that does not get the customer's name. That includes those of an API
+//! key with the `user_id` while neither Polar nor the nodes have named the `customer_id`. (The nodes keep both
+//! identities with the licence's usage, for proxies that start while Polar is down.) It also accepts a step or a
+//! receipt of one name, which is then the customer's.
 //!
-//! So a release that never runs beside 0.10.0 can take the customer's name alone, and remove this module. Its upgrade step
-//! is to wait for the longest lease or minimum hold after the last proxy of 0.10.0 has stopped. It must still read the
-//! `customer_id` of old API keys from Polar or the nodes.
+//! So a release that never runs beside 0.10.0 can take the customer's name alone, and remove this module. Its upgrade
+//! step is to wait for the longest lease or minimum hold after the last proxy of 0.10.0 has stopped. It must still read
+//! the `customer_id` of old API keys from Polar or the nodes.
 //!
 //! Invariant: a client holds a lock under its own identity, so a proxy that does not know the other one can extend and
 //! release it. A request that gets only one name undoes its own call there, and releases nothing: the owner may hold
