@@ -1,4 +1,8 @@
 //! Decisions about values that nodes lack or should not have: copies of held locks, and values of owners that are gone.
+//!
+//! The rules for *copies* of a held lock come first, and then those for *leftovers* of a lock that no quorum has.
+//! [`Missed`] finds releases that a node has missed, and [`Blocked`] ends a stale writer. [`rebuild`] decides what a
+//! node gets after it has lost its data.
 
 pub(crate) mod rebuild;
 
@@ -18,12 +22,12 @@ use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Blocker, Reply, Vote, majority};
 use crate::time::Moment;
 
-//~ Decides whether a lock may be copied to nodes that lack it.
-//~
-//~ A lock on a bare quorum is lost with the first node that fails. So its holder stores it on the other nodes,
-//~ too. The holder may not know that another process has released the lock, so it asks the nodes first.
-//~
-//~ Invariant: a lock is copied only while a node has it, and a quorum may have it.
+// Copies: these rules decide whether a lock may be copied to nodes that lack it.
+//
+// A lock on a bare quorum is lost with the first node that fails. So its holder stores it on the other nodes,
+// too. The holder may not know that another process has released the lock, so it asks the nodes first.
+//
+// Invariant: a lock is copied only while a node has it, and a quorum may have it.
 
 /// The time before the first try. Most locks are released sooner, and need no copies.
 pub(crate) const FIRST_BACK_OFF: Duration = Duration::from_millis(5);
@@ -138,26 +142,26 @@ pub(crate) fn stray_copies<'a>(
     if without >= majority(nodes) { left } else { Vec::new() }
 }
 
-//~ Decides when a lock may have a *leftover*: a value on a minority of nodes, whose owner has it on no quorum.
-//~
-//~ With the nodes N1, N2 and N3:
-//~
-//~ 1. A holds the lock on all nodes, with the sequence number 100.
-//~ 2. An extension with the number 110 reaches only N3, and fails.
-//~ 3. A releases its step 100. N1 and N2 delete the value. N3 keeps it and replies `Newer`, since a value with 110 could
-//~    be A's next acquisition.
-//~
-//~ The leftover on N3 blocks nobody yet. But if N1 now loses its data, the rebuild must assume that A held the lock on
-//~ N1 and N3, and copies the value. A released lock is then on a quorum, and blocks all owners until its lease ends.
-//~
-//~ So the client searches for leftovers. In this example, `protocol/locks/hold/release.rs` starts the search itself.
-//~ [`is_doubtful`] decides that for the releases and undos of `client/heal/cleanup.rs`, and [`may_be_raised`] for refused
-//~ extensions and releases of jobs.
-//~
-//~ For a search, `client/heal/leftovers.rs` sends
-//~ the three operations of a [`SuspectedLeftover`]: `inspect`, `cut_off` and `release`. A needless search is safe, since
-//~ no quorum confirms the cutoff while A holds the lock. A missing search can leave a lock blocked, but causes no second
-//~ holder. In contrast, [`for_all_nodes`] deletes without a cutoff, so a mistake there can cause one.
+// Leftovers: these rules decide when a lock may have a value on a minority of nodes, whose owner has it on no quorum.
+//
+// With the nodes N1, N2 and N3:
+//
+// 1. A holds the lock on all nodes, with the sequence number 100.
+// 2. An extension with the number 110 reaches only N3, and fails.
+// 3. A releases its step 100. N1 and N2 delete the value. N3 keeps it and replies `Newer`, since a value with 110 could
+//    be A's next acquisition.
+//
+// The leftover on N3 blocks nobody yet. But if N1 now loses its data, the rebuild must assume that A held the lock on
+// N1 and N3, and copies the value. A released lock is then on a quorum, and blocks all owners until its lease ends.
+//
+// So the client searches for leftovers. In this example, `protocol/locks/hold/release.rs` starts the search itself.
+// `is_doubtful` decides that for the releases and undos of `client/heal/cleanup.rs`, and `may_be_raised` for refused
+// extensions and releases of jobs.
+//
+// For a search, `client/heal/leftovers.rs` sends
+// the three operations of a `SuspectedLeftover`: `inspect`, `cut_off` and `release`. A needless search is safe, since
+// no quorum confirms the cutoff while A holds the lock. A missing search can leave a lock blocked, but causes no second
+// holder. In contrast, `for_all_nodes` deletes without a cutoff, so a mistake there can cause one.
 
 /// If a value is deleted within this time, no rebuild keeps a copy of it, because the two passes of a rebuild are
 /// further apart than that.
@@ -180,8 +184,8 @@ pub(crate) struct Undone {
 
 /// The operation that also ends the copies that rebuilds have made of a value, after its release or undo was late.
 ///
-/// A's failed round has taken N3, and the undo is delayed. Meanwhile a rebuild copies the value to N1, with another tag in
-/// the round id. So after the late undo, all nodes get an undo for the id with that tag.
+/// A's failed round has taken N3, and the undo is delayed. Meanwhile a rebuild copies the value to N1, with another tag
+/// in the round id. So after the late undo, all nodes get an undo for the id with that tag.
 ///
 /// That needs a round that was `given_up`. A round that has won on N1 and N2 is undone on a silent N3, too. If N1 was
 /// rebuilt since, its copy is part of A's quorum. Undoing the copy would let B take N1 and N3 while A holds the lock.
@@ -204,7 +208,8 @@ pub(crate) fn for_all_nodes(end: &Op, undone: Undone) -> Option<Op> {
 /// Why a client suspects a leftover. That decides when its search begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Suspicion {
-    /// A node has kept a value with this sequence number, which was too high for its release. The search begins at once.
+    /// A node has kept a value with this sequence number, which was too high for its release. The search begins at
+    /// once.
     Kept(u64),
     /// A node has deleted the value so late that a rebuild may have copied it. The search begins at once.
     DeletedLate,
@@ -320,8 +325,8 @@ impl SuspectedLeftover {
     /// Returns for how long the owner's finished job hides a leftover that will outlast it, given the replies to an
     /// inspection.
     ///
-    /// A's release has left N1 and N2 with a finished job for 1.5 s, but N3 has kept a lease of an hour. Until that minimum
-    /// hold is over, no quorum confirms that A has nothing.
+    /// A's release has left N1 and N2 with a finished job for 1.5 s, but N3 has kept a lease of an hour. Until that
+    /// minimum hold is over, no quorum confirms that A has nothing.
     pub(crate) fn hidden_for(&self, replies: &[Reply]) -> Option<Duration> {
         let longest = |wanted: StoredOwner<'_>| {
             let remaining = |reply: &Reply| match &reply.vote {
@@ -338,9 +343,9 @@ impl SuspectedLeftover {
 
     /// The operation that asks a node to confirm that the owner has nothing there.
     ///
-    /// The inspection is no proof: the value on N3 may be from a round of A whose command to N2 is still under way. If N3
-    /// deleted it, A would win with the votes of N2 and N3, and B with N1 and N3. After the cutoff, N1 and N2 don't count
-    /// that round, so it can't win.
+    /// The inspection is no proof: the value on N3 may be from a round of A whose command to N2 is still under way. If
+    /// N3 deleted it, A would win with the votes of N2 and N3, and B with N1 and N3. After the cutoff, N1 and N2 don't
+    /// count that round, so it can't win.
     pub(crate) fn cut_off(&self, cutoff: u64) -> Op {
         Op::CutOffOwner { lock: self.lock.clone(), owner: self.owner.clone(), cutoff }
     }
@@ -358,12 +363,12 @@ impl SuspectedLeftover {
     }
 }
 
-//~ Decides when a round may have met a value whose release a node has missed.
-//~
-//~ The other nodes may have the [tombstone](crate::protocol::healing::rebuild::tombstone) of that release. The client can then
-//~ send the release to the node, and needs no quorum for that.
-
 /// Where to look for missed releases.
+///
+/// A round may have met a value whose release a node has missed.
+///
+/// The other nodes may have the [tombstone](rebuild::tombstone) of that release. The client can then
+/// send the release to the node, and needs no quorum for that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Missed {
     /// The nodes that have answered. Only they are read, since the others may hang.
@@ -404,45 +409,19 @@ impl Missed {
     }
 }
 
-//~ Decides how a reader or a permit ends a [stale](crate::protocol::stored) writer that is in its way.
-//~
-//~ A cutoff shows that the write lock has ended, but not how. A downgrade may have reached only some nodes. Its owner
-//~ then relies on the read entry on these, and on the writer on the others.
-//~
-//~ Invariant: a writer is deleted only if a quorum shows no read entry that may have replaced it.
-
 /// A reader or a permit whose cutoff a quorum has confirmed.
+///
+/// It ends a [stale](crate::protocol::stored) writer that is in its way.
+///
+/// A cutoff shows that the write lock has ended, but not how. A downgrade may have reached only some nodes. Its owner
+/// then relies on the read entry on these, and on the writer on the others.
+///
+/// Invariant: a writer is deleted only if a quorum shows no read entry that may have replaced it.
 #[derive(Clone, Copy)]
 pub(crate) struct Blocked<'a> {
     pub(crate) lock: &'a Resource,
     pub(crate) holder: &'a OwnerId,
     pub(crate) cutoff: u64,
-}
-
-/// The key of a whole lock, or the entry of an upgrade.
-struct Writer<'a> {
-    owner: &'a str,
-    entry: Entry,
-    is_upgrade: bool,
-}
-
-fn entries(stored: &StoredLock) -> impl Iterator<Item = &StoredShare> {
-    stored.shares.iter().flatten()
-}
-
-fn reader<'a>(stored: &'a StoredLock, owner: &str) -> Option<&'a StoredShare> {
-    entries(stored).find(|it| *it.owner == *owner && !it.permits.is_exclusive())
-}
-
-fn writers(stored: &StoredLock) -> impl Iterator<Item = Writer<'_>> {
-    let key = std::str::from_utf8(&stored.value).ok().and_then(Entry::parse);
-    let key = key.filter(|(_, owner)| {
-        matches!(StoredOwner::of(owner), StoredOwner::Client(_) | StoredOwner::Finished(_))
-    });
-    let upgrades = entries(stored).filter(|it| it.permits.is_exclusive());
-    key.map(|(entry, owner)| Writer { owner, entry, is_upgrade: false })
-        .into_iter()
-        .chain(upgrades.map(|it| Writer { owner: &it.owner, entry: it.entry, is_upgrade: true }))
 }
 
 impl Blocked<'_> {
@@ -506,6 +485,32 @@ impl Blocked<'_> {
     }
 }
 
+/// The key of a whole lock, or the entry of an upgrade.
+struct Writer<'a> {
+    owner: &'a str,
+    entry: Entry,
+    is_upgrade: bool,
+}
+
+fn writers(stored: &StoredLock) -> impl Iterator<Item = Writer<'_>> {
+    let key = std::str::from_utf8(&stored.value).ok().and_then(Entry::parse);
+    let key = key.filter(|(_, owner)| {
+        matches!(StoredOwner::of(owner), StoredOwner::Client(_) | StoredOwner::Finished(_))
+    });
+    let upgrades = entries(stored).filter(|it| it.permits.is_exclusive());
+    key.map(|(entry, owner)| Writer { owner, entry, is_upgrade: false })
+        .into_iter()
+        .chain(upgrades.map(|it| Writer { owner: &it.owner, entry: it.entry, is_upgrade: true }))
+}
+
+fn reader<'a>(stored: &'a StoredLock, owner: &str) -> Option<&'a StoredShare> {
+    entries(stored).find(|it| *it.owner == *owner && !it.permits.is_exclusive())
+}
+
+fn entries(stored: &StoredLock) -> impl Iterator<Item = &StoredShare> {
+    stored.shares.iter().flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -552,8 +557,8 @@ mod tests {
 
     const LEASE: Duration = Duration::from_secs(9);
 
-    /// `W`: a writer since 5, `N`: one after the cutoff, `U`: an upgrade since 5, `h`: the holder, `d`: a reader after the
-    /// writer, `e`: one from before it, `c`: a reader's unpinned entry, `-`: nothing.
+    /// `W`: a writer since 5, `N`: one after the cutoff, `U`: an upgrade since 5, `h`: the holder, `d`: a reader after
+    /// the writer, `e`: one from before it, `c`: a reader's unpinned entry, `-`: nothing.
     fn node(text: &str) -> Option<StoredLock> {
         let pinned = |number| Entry::Pinned { number, since: number };
         let share = |owner: &str, entry, numbers: &[u16]| {

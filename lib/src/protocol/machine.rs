@@ -1,5 +1,5 @@
-//! The interface of the state machines for an [acquire](super::locks::acquire), an [extension](super::locks::hold::extend) and a
-//! [release](super::locks::hold::release).
+//! The interface of the state machines for an [acquire](super::locks::acquire), an
+//! [extension](super::locks::hold::extend) and a [release](super::locks::hold::release).
 //!
 //! A machine works in rounds. Each round is one command to all nodes:
 //!

@@ -2,6 +2,8 @@
 //!
 //! Each is a few plain Redis commands or one script, and has all arguments that the node needs to decide on its own.
 //! The rules are in `node/memory/state.rs`, and the same rules in the scripts that the variants name.
+//!
+//! [`Op`] lists the operations, and [`Hold`] chooses among them for what an owner holds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +62,8 @@ pub enum Op {
     /// Extends the owner's lease: `extend.lua`. A value whose `acquired_at` is above `began_by` stays as it is, and the
     /// vote is `Newer`.
     Extend { lock: Resource, owner: OwnerId, number: u64, began_by: u64, lease: NewLease },
-    /// Stores these permits, or else the whole lock, on a single node that waits: `reclaim.lua`. `acquired_at` is the token.
+    /// Stores these permits, or else the whole lock, on a single node that waits: `reclaim.lua`. `acquired_at` is the
+    /// token.
     Reclaim {
         lock: Resource,
         owner: OwnerId,
@@ -78,8 +81,8 @@ pub enum Op {
         lease: Duration,
         min_hold: Duration,
     },
-    /// Deletes the owner's lock, unless its sequence number is above `up_to`: `release.lua`. Only a release that goes to all
-    /// nodes may leave a tombstone.
+    /// Deletes the owner's lock, unless its sequence number is above `up_to`: `release.lua`. Only a release that goes
+    /// to all nodes may leave a tombstone.
     Release { lock: Resource, owner: OwnerId, up_to: u64, publish: bool, tombstone: bool },
     /// Stores the tombstone for a release that another node has missed, under its `key`: `store_tombstone.lua`.
     StoreTombstone { key: Resource, up_to: u64 },
@@ -144,8 +147,8 @@ pub enum Op {
     CutOff { lock: Resource, owner: OwnerId, permits: Option<Arc<PermitNumbers>>, cutoff: u64 },
     /// Sets a cutoff if the owner has nothing of the lock, and no placeholder may stand for it: `stale.lua`.
     CutOffOwner { lock: Resource, owner: OwnerId, cutoff: u64 },
-    /// Deletes the values up to the cutoff that are in the way of these permits, or else of the whole lock: `stale.lua`.
-    /// For a reader or a permit, another owner's writer stays, and the vote is `Exists`.
+    /// Deletes the values up to the cutoff that are in the way of these permits, or else of the whole lock:
+    /// `stale.lua`. For a reader or a permit, another owner's writer stays, and the vote is `Exists`.
     DeleteStale {
         lock: Resource,
         owner: OwnerId,
@@ -162,7 +165,8 @@ pub enum Op {
     LeaveQueue { lock: Resource, turn: Turn },
     /// Returns the length of the queue: `ZCARD`.
     CountQueue { lock: Resource },
-    /// Sets or renews a waiter's *reservation*. Later requests get no permit above `limit` while it lasts: `waiter.lua`.
+    /// Sets or renews a waiter's *reservation*. Later requests get no permit above `limit` while it lasts:
+    /// `waiter.lua`.
     SetReservation { lock: Resource, turn: Turn, limit: u16 },
     /// Removes a reservation: `waiter.lua`.
     RemoveReservation { lock: Resource, turn: Turn, limit: u16 },
@@ -387,9 +391,9 @@ pub struct Turn {
     pub accepted: bool,
 }
 
-//~ Chooses the operations for what an owner holds: a whole lock, or an entry of a shared one.
-
 /// What an owner holds.
+///
+/// It is a whole lock, or an entry of a shared one. The methods choose the [`Op`] for either.
 #[derive(Clone, Copy)]
 #[allow(clippy::struct_field_names, reason = "the option has this name")]
 pub(crate) struct Hold<'a> {

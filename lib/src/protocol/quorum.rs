@@ -1,4 +1,10 @@
 //! Counts the answers of all nodes to one operation.
+//!
+//! - [`Replies`] collects the answers, and decides which of them count together.
+//! - [`Confirmed`] judges the answers that arrive after a quorum.
+//! - [`VoteCount`] decides whether a round acquires the lock, [`Keep`] how long an undecided round keeps its nodes, and
+//!   [`Adoption`] whether it relies on earlier values of its owner.
+//! - [`Counts`] gives the [`HoldOutcome`] of an extension or a release.
 
 use std::collections::BTreeMap;
 use std::mem::{discriminant, take};
@@ -16,13 +22,10 @@ use crate::protocol::validity::Drift;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote, majority};
 use crate::time::{Moment, WallTime, median_of};
 
-//~ The replies of the nodes to one command.
-//~
-//~ Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
-//~ reply knows that one of their servers was replaced. For readers and permits, they must also have the same permits.
-
 /// Replaces the vote of a node whose clock disagrees with the others, or whose server was replaced.
 static DOUBTED: Vote = Vote::Guarded { remaining: None, taken: true };
+/// Replaces the vote of a node that lacks one of the agreed permits, or has a higher total.
+static OTHER_PERMITS: Vote = Vote::Unfenced { floor: None };
 
 /// The parts of a node's answer that [`Reply`] has no fields for.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +42,9 @@ pub(crate) struct Details {
 }
 
 /// The replies to one command so far, by node.
+///
+/// Invariant: grants and extensions count together only if the clocks of their nodes agree, and if no
+/// reply knows that one of their servers was replaced. For readers and permits, they must also have the same permits.
 #[derive(Clone, Debug)]
 pub struct Replies {
     sent: Moment,
@@ -60,6 +66,7 @@ pub struct Replies {
     agreed: Option<Arc<PermitNumbers>>,
 }
 
+/// These methods record the replies, and count their votes.
 impl Replies {
     /// No replies yet from this number of nodes. The command was sent at `sent` or later.
     pub fn new(nodes: usize, sent: Moment) -> Self {
@@ -273,45 +280,16 @@ impl Replies {
     }
 }
 
-//~ Which permits the replies for a reader or a permit count for.
-//~
-//~ Nodes may have given an attempt *stray* permits, which the quorum did not. Copies and rebuilds may mix these with
-//~ the granted ones.
-//~
-//~ An extension by name can't tell which permit was granted. So it fills free nodes with all
-//~ possible permits, and only if a quorum is free or shows its permits.
-//~
-//~ Invariant: once a quorum has shown the owner's entry or none, each granted permit is among the possible ones,
-//~ and the granted total is not below theirs.
-
-/// Replaces the vote of a node that lacks one of the agreed permits, or has a higher total.
-static OTHER_PERMITS: Vote = Vote::Unfenced { floor: None };
-
-/// The vote as it counts if the owner must have the `agreed` permits.
-fn for_permits<'a>(
-    vote: &'a Vote,
-    own: Option<&PermitNumbers>,
-    agreed: Option<&PermitNumbers>,
-) -> &'a Vote {
-    let differs = agreed.is_some_and(|agreed| own.is_none_or(|own| !own.covers(agreed)));
-    if differs && vote.is_confirmation() { &OTHER_PERMITS } else { vote }
-}
-
-/// The permits that a node must have, so that its vote counts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CountedPermits {
-    /// For an acquire: those that most nodes have.
-    Most,
-    /// For an extension by name: all that a quorum may have.
-    Possible,
-    /// For an extension of a grant: its own.
-    Granted,
-}
-
-const fn is_taken(vote: &Vote) -> bool {
-    vote.is_confirmation() || matches!(vote, Vote::Unfenced { .. })
-}
-
+/// These methods decide which permits the replies for a reader or a permit count for.
+///
+/// Nodes may have given an attempt *stray* permits, which the quorum did not. Copies and rebuilds may mix these with
+/// the granted ones.
+///
+/// An extension by name can't tell which permit was granted. So it fills free nodes with all
+/// possible permits, and only if a quorum is free or shows its permits.
+///
+/// Invariant: once a quorum has shown the owner's entry or none, each granted permit is among the possible ones,
+/// and the granted total is not below theirs.
 impl Replies {
     /// Like [`Replies::new`], for an extension. `granted` has the permits of its grant, if there is one.
     pub(crate) fn of_extension(
@@ -462,11 +440,36 @@ impl Replies {
     }
 }
 
-//~ Judges replies that arrive after a quorum has confirmed an acquire or an extension.
-//~
-//~ They don't count, but they show which nodes need a copy.
+/// The permits that a node must have, so that its vote counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CountedPermits {
+    /// For an acquire: those that most nodes have.
+    Most,
+    /// For an extension by name: all that a quorum may have.
+    Possible,
+    /// For an extension of a grant: its own.
+    Granted,
+}
+
+/// The vote as it counts if the owner must have the `agreed` permits.
+fn for_permits<'a>(
+    vote: &'a Vote,
+    own: Option<&PermitNumbers>,
+    agreed: Option<&PermitNumbers>,
+) -> &'a Vote {
+    let differs = agreed.is_some_and(|agreed| own.is_none_or(|own| !own.covers(agreed)));
+    if differs && vote.is_confirmation() { &OTHER_PERMITS } else { vote }
+}
+
+const fn is_taken(vote: &Vote) -> bool {
+    vote.is_confirmation() || matches!(vote, Vote::Unfenced { .. })
+}
 
 /// The permits and generations that the quorum has shown.
+///
+/// They are the measure for replies that arrive after the quorum has confirmed an acquire or an extension.
+///
+/// Such replies don't count, but they show which nodes need a copy.
 #[derive(Clone, Debug)]
 pub(crate) struct Confirmed {
     /// A bit mask of the nodes that belong to the quorum. It covers the first 64 nodes.
@@ -508,13 +511,6 @@ impl Confirmed {
             && self.permits.as_ref().zip(own).is_some_and(|(all, own)| !all.contains(own))
     }
 }
-
-//~ Decides whether one round of an attempt acquires the lock, from the replies of the nodes.
-//~
-//~ It does when a quorum of nodes whose clocks agree has granted the lock, and its validity has not ended.
-//~
-//~ Invariant: the result is decided once, and later replies don't change it. After a failure, the caller undoes
-//~ the round on the nodes of [`VoteCount::to_undo`].
 
 /// The parameters of a round.
 #[derive(Clone, Copy, Debug)]
@@ -571,6 +567,12 @@ pub enum Failure {
 }
 
 /// One round, with the replies so far.
+///
+/// The round acquires the lock when a quorum of nodes whose clocks agree has granted it, and its validity has not
+/// ended.
+///
+/// Invariant: the result is decided once, and later replies don't change it. After a failure, the caller undoes
+/// the round on the nodes of `to_undo`.
 #[derive(Clone, Debug)]
 pub struct VoteCount {
     terms: Terms,
@@ -767,8 +769,8 @@ impl VoteCount {
 
     /// The failure of a round to which other owners have denied a quorum, as far as the replies show it.
     ///
-    /// Only answers show a holder. Suppose that N3 is dead, and the rounds of A and B take N1 and N2. If each counted N3 for
-    /// the other, both would undo their rounds, and then wait for a release that never comes.
+    /// Only answers show a holder. Suppose that N3 is dead, and the rounds of A and B take N1 and N2. If each counted
+    /// N3 for the other, both would undo their rounds, and then wait for a release that never comes.
     pub(crate) fn contention(&self) -> Failure {
         let split = self.is_refused_by_quorum() != Some(true);
         Failure::Contended { free_in: if split { None } else { self.replies.free_in() }, split }
@@ -807,20 +809,20 @@ impl VoteCount {
     }
 }
 
-//~ Decides how long a round keeps the lock on the nodes that have granted it, while its result depends on a minority of
-//~ late nodes.
-//~
-//~ The late nodes may hang. If each rival waited for them, the rivals would block the free nodes, which a holder needs
-//~ for its copies. So a round is undone early, and then only listens to the late replies. If these show that it would
-//~ have won, the next round waits for them.
-//~
-//~ Invariant: an attempt that has been undone too soon keeps its nodes in all further rounds. So slow nodes cost it one
-//~ round, and not the lock.
-
 /// A round waits at least this long for late nodes, which may only be busy.
 const SHORTEST: Duration = Duration::from_millis(2);
 
 /// How long a round keeps its nodes after a quorum has replied without a result.
+///
+/// The round's result then depends on a minority of late nodes, and it still has the lock on the nodes that have
+/// granted it.
+///
+/// The late nodes may hang. If each rival waited for them, the rivals would block the free nodes, which a holder needs
+/// for its copies. So a round is undone early, and then only listens to the late replies. If these show that it would
+/// have won, the next round waits for them.
+///
+/// Invariant: an attempt that has been undone too soon keeps its nodes in all further rounds. So slow nodes cost it one
+/// round, and not the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     /// Not at all, because the round before has waited for a node in vain.
@@ -854,17 +856,17 @@ impl Keep {
     }
 }
 
-//~ Decides when a request *adopts* the values that another request of its owner has stored.
-//~
-//~ A repeated acquire relies on these values, so it pins them and raises their sequence numbers. No undo reverses that. But
-//~ nodes can't tell them from values whose release is late, and a request that fails would keep those alive.
-//~
-//~ The entry of a reader or a permit counts only together with nodes that give the owner the same permits. So the request
-//~ first asks the other nodes for the permits of that entry.
-//~
-//~ Invariant: a request adopts values only if a round has shown that it can't win without them, and can with them.
-
 /// When a request adopts values.
+///
+/// To *adopt* is to take over the values that another request of the same owner has stored.
+///
+/// A repeated acquire relies on these values, so it pins them and raises their sequence numbers. No undo reverses that.
+/// But nodes can't tell them from values whose release is late, and a request that fails would keep those alive.
+///
+/// The entry of a reader or a permit counts only together with nodes that give the owner the same permits. So the
+/// request first asks the other nodes for the permits of that entry.
+///
+/// Invariant: a request adopts values only if a round has shown that it can't win without them, and can with them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Adoption {
     /// In the next round of the attempt.
@@ -876,6 +878,17 @@ pub(crate) enum Adoption {
     AtOnce,
 }
 
+/// Whether a round needs its owner's earlier values for a quorum, and has found enough of them. `None` if that depends
+/// on missing replies.
+pub(crate) fn is_needed(replies: &Replies) -> Option<bool> {
+    let Some(Support { earlier, taken, willing, .. }) = Support::of(replies) else {
+        return Some(false);
+    };
+    let (quorum, usable) = (majority(replies.votes().count()), earlier + taken + willing);
+    let is_known = usable >= quorum || usable + replies.pending() < quorum;
+    is_known.then_some(earlier + taken >= quorum && taken < quorum)
+}
+
 /// The nodes on which the owner has the lock after a round that has met values of its other requests.
 struct Support<'a> {
     /// The permits that most of these nodes have; `None` for a whole lock.
@@ -885,27 +898,6 @@ struct Support<'a> {
     taken: usize,
     /// The nodes that have given this round other permits.
     willing: usize,
-}
-
-const fn is_earlier(vote: &Vote) -> bool {
-    matches!(vote, Vote::Newer { .. })
-}
-
-const fn is_newly_taken(vote: &Vote) -> bool {
-    matches!(vote, Vote::Granted | Vote::Unfenced { .. })
-}
-
-/// The number of nodes with such a vote on which the owner has these permits.
-fn count(
-    replies: &Replies,
-    is_wanted: fn(&Vote) -> bool,
-    permits: Option<&PermitNumbers>,
-) -> usize {
-    let lacks = |node| {
-        replies.permits_of_owner(node).zip(permits).is_some_and(|(own, all)| !own.contains(all))
-    };
-    let votes = replies.votes().enumerate();
-    votes.filter(|(node, vote)| vote.is_some_and(is_wanted) && !lacks(*node)).count()
 }
 
 impl<'a> Support<'a> {
@@ -929,20 +921,25 @@ impl<'a> Support<'a> {
     }
 }
 
-/// Whether a round needs its owner's earlier values for a quorum, and has found enough of them. `None` if that depends
-/// on missing replies.
-pub(crate) fn is_needed(replies: &Replies) -> Option<bool> {
-    let Some(Support { earlier, taken, willing, .. }) = Support::of(replies) else {
-        return Some(false);
+/// The number of nodes with such a vote on which the owner has these permits.
+fn count(
+    replies: &Replies,
+    is_wanted: fn(&Vote) -> bool,
+    permits: Option<&PermitNumbers>,
+) -> usize {
+    let lacks = |node| {
+        replies.permits_of_owner(node).zip(permits).is_some_and(|(own, all)| !own.contains(all))
     };
-    let (quorum, usable) = (majority(replies.votes().count()), earlier + taken + willing);
-    let is_known = usable >= quorum || usable + replies.pending() < quorum;
-    is_known.then_some(earlier + taken >= quorum && taken < quorum)
+    let votes = replies.votes().enumerate();
+    votes.filter(|(node, vote)| vote.is_some_and(is_wanted) && !lacks(*node)).count()
 }
 
-/// The permits of the owner's earlier entries.
-fn permits(replies: &Replies) -> Option<Vec<u16>> {
-    Some(Support::of(replies)?.permits?.numbers.clone()).filter(|numbers| !numbers.is_empty())
+const fn is_earlier(vote: &Vote) -> bool {
+    matches!(vote, Vote::Newer { .. })
+}
+
+const fn is_newly_taken(vote: &Vote) -> bool {
+    matches!(vote, Vote::Granted | Vote::Unfenced { .. })
 }
 
 /// The permits that the next round of an attempt asks for.
@@ -982,15 +979,15 @@ impl Wanted {
     }
 }
 
+/// The permits of the owner's earlier entries.
+fn permits(replies: &Replies) -> Option<Vec<u16>> {
+    Some(Support::of(replies)?.permits?.numbers.clone()).filter(|numbers| !numbers.is_empty())
+}
+
 /// The number of nodes whose earlier entry of the owner lacks [those permits](permits). No round can count on them.
 fn strays(replies: &Replies) -> usize {
     Support::of(replies).map_or(0, |support| count(replies, is_earlier, None) - support.earlier)
 }
-
-//~ The outcome of a release and of an extension, from the responses of the nodes.
-//~
-//~ Invariant: if the outcome is known before all nodes have responded, the missing responses can't
-//~ change it.
 
 /// How an extension or a release ended. Metrics use the names in `snake_case`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr, strum::VariantArray)]
@@ -1007,6 +1004,11 @@ pub enum HoldOutcome {
 }
 
 /// The number of nodes for each kind of response.
+///
+/// The outcome of a release or an extension follows from these numbers.
+///
+/// Invariant: if the outcome is known before all nodes have responded, the missing responses can't
+/// change it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Released or extended the lock.
@@ -1130,7 +1132,8 @@ mod tests {
         );
     }
 
-    /// `o`: another request of the owner has the key, `g`: granted, `u`: the token is too low, `r`: a rival, `?`: no reply.
+    /// `o`: another request of the owner has the key, `g`: granted, `u`: the token is too low, `r`: a rival, `?`: no
+    /// reply.
     #[test]
     fn values_are_adopted_only_if_they_complete_a_quorum() {
         for (nodes, expected) in [

@@ -4,7 +4,8 @@
 //! together only for the same permits. While any entry exists, the lock's key has the owner
 //! [`Shares`](super::stored::StoredOwner::Shares).
 //!
-//! Invariant: two entries conflict if they have a permit in common, or if a permit of either is beyond the other's total.
+//! Invariant: two entries conflict if they have a permit in common, or if a permit of either is beyond the other's
+//! total.
 
 use std::ops::RangeInclusive;
 
@@ -153,14 +154,15 @@ pub struct Take {
     pub(crate) start: u16,
     /// The permits that the owner has on other nodes. The node gives it these, or none.
     pub(crate) taken: Option<Vec<u16>>,
-    /// Whether a quorum has given those permits to an earlier round, whose token was too low. The token of this round is
-    /// above the floors of that quorum. So it need not be the highest one, only unique.
+    /// Whether a quorum has given those permits to an earlier round, whose token was too low. The token of this round
+    /// is above the floors of that quorum. So it need not be the highest one, only unique.
     pub(crate) is_above_floors: bool,
     /// Only reservations with a lower `priority` restrict the request.
     pub(crate) priority: u64,
     /// Whether the entry replaces the owner's exclusive lock. Nodes that have neither refuse it.
     pub(crate) is_downgrade: bool,
-    /// Whether it [adopts](super::quorum) an entry of another request of the owner. Otherwise the vote is `Newer`.
+    /// Whether it [adopts](super::quorum::Adoption) an entry of another request of the owner. Otherwise the vote is
+    /// `Newer`.
     pub(crate) adopts: bool,
     /// The [step](super::step) that an upgrade or a downgrade follows. The node converts no later lock of the owner.
     pub(crate) follows: Option<u64>,

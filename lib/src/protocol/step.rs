@@ -111,7 +111,8 @@ pub(crate) fn newer(replies: &Replies) -> Option<u64> {
     numbers.max()
 }
 
-/// Whether a quorum has recorded a sequence number, by the replies to [`Op::RecordStep`](crate::protocol::op::Op::RecordStep).
+/// Whether a quorum has recorded a sequence number, by the replies to
+/// [`Op::RecordStep`](crate::protocol::op::Op::RecordStep).
 pub(crate) fn is_recorded(replies: &Replies) -> bool {
     let counts = Counts::of(replies.votes());
     counts.absent + counts.other >= majority(replies.votes().count())

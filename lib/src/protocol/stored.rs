@@ -1,4 +1,8 @@
 //! What a node stores for a lock, and for how long.
+//!
+//! The value of a lock's key has an [`Entry`], which begins as a [`RoundId`], and a [`StoredOwner`]. A placeholder may
+//! name a [`NextOwner`]. Four groups of rules follow: minimum holds, revocations, the cutoffs that end stale values,
+//! and the sign of unconverted permits.
 
 use std::time::Duration;
 
@@ -11,15 +15,15 @@ use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Blocker, Vote, majority};
 use crate::time::{WallTime, micros, millis_ceil};
 
-//~ The value of a lock's key: the lock's entry and its owner.
-//~
-//~ The entry is the sequence number and the request of the round that took the lock:
-//~ `1797546840123456:00c0ffee00c0ffee 0197c2f4-…`. Once the lock was extended or the request repeated,
-//~ it is *pinned*, and a `+` and the first round's number replace the request:
-//~ `1797546850123456+1797546840123456 0197c2f4-…`. Numbers have 16 digits, so that their texts compare
-//~ as the numbers do.
-//~
-//~ Invariant: an undo deletes a lock only if its value is exactly that of the undone round.
+// The value of a lock's key has the lock's entry and its owner.
+//
+// The entry is the sequence number and the request of the round that took the lock:
+// `1797546840123456:00c0ffee00c0ffee 0197c2f4-…`. Once the lock was extended or the request repeated,
+// it is *pinned*, and a `+` and the first round's number replace the request:
+// `1797546850123456+1797546840123456 0197c2f4-…`. Numbers have 16 digits, so that their texts compare
+// as the numbers do.
+//
+// Invariant: an undo deletes a lock only if its value is exactly that of the undone round.
 
 /// The length of an entry and the space after it.
 pub(crate) const HEAD_BYTES: usize = 34;
@@ -31,35 +35,6 @@ pub(crate) const OWN: u64 = 0xca_11ed;
 pub(crate) const COPY: u64 = 0xc0_91ed;
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-
-/// Writes a number with 16 digits of this base. A number that is too large becomes the highest one that fits.
-pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
-    let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
-    let (mut digits, pairs) = ([0; 16], &const { pairs::<BASE>() });
-    for pair in digits.as_chunks_mut().0.iter_mut().rev() {
-        *pair = pairs[usize::from((rest % (BASE * BASE)).to_le_bytes()[0])];
-        rest /= BASE * BASE;
-    }
-    digits
-}
-
-/// The last two digits of each byte.
-const fn pairs<const BASE: u64>() -> [[u8; 2]; 256] {
-    let (mut pairs, mut number, base) = ([[0; 2]; 256], 0, BASE.to_le_bytes()[0] as usize);
-    while number < pairs.len() {
-        pairs[number] = [DIGITS[number / base % base], DIGITS[number % base]];
-        number += 1;
-    }
-    pairs
-}
-
-/// Reads 16 digits at most, which can't overflow.
-pub(crate) fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
-    digits.iter().try_fold(0_u64, |number, digit| {
-        let digit = char::from(*digit).to_digit(BASE)?;
-        Some(number.wrapping_mul(BASE.into()).wrapping_add(digit.into()))
-    })
-}
 
 /// Identifies one round of an attempt to acquire a lock. It is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -227,14 +202,34 @@ impl Entry {
     }
 }
 
-//~ The special owners in a lock's value, which stand for something other than a client's lock.
-//~ [`Blocker`](crate::protocol::vote::Blocker) has the small `acquired_at` numbers that serve the same
-//~ purpose.
-//~
-//~ Nodes store and return these bytes, so they can't change. Only this file knows them. The scripts get them from
-//~ here, through `node/redis/scripts.rs`.
-//~
-//~ Invariant: each such owner is too long for an owner id, so no client can extend or release its key.
+/// Writes a number with 16 digits of this base. A number that is too large becomes the highest one that fits.
+pub(crate) fn digits<const BASE: u64>(number: u64) -> [u8; 16] {
+    let mut rest = BASE.checked_pow(16).map_or(number, |limit| number.min(limit - 1));
+    let (mut digits, pairs) = ([0; 16], &const { pairs::<BASE>() });
+    for pair in digits.as_chunks_mut().0.iter_mut().rev() {
+        *pair = pairs[usize::from((rest % (BASE * BASE)).to_le_bytes()[0])];
+        rest /= BASE * BASE;
+    }
+    digits
+}
+
+/// The last two digits of each byte.
+const fn pairs<const BASE: u64>() -> [[u8; 2]; 256] {
+    let (mut pairs, mut number, base) = ([[0; 2]; 256], 0, BASE.to_le_bytes()[0] as usize);
+    while number < pairs.len() {
+        pairs[number] = [DIGITS[number / base % base], DIGITS[number % base]];
+        number += 1;
+    }
+    pairs
+}
+
+/// Reads 16 digits at most, which can't overflow.
+pub(crate) fn number_of<const BASE: u32>(digits: &[u8]) -> Option<u64> {
+    digits.iter().try_fold(0_u64, |number, digit| {
+        let digit = char::from(*digit).to_digit(BASE)?;
+        Some(number.wrapping_mul(BASE.into()).wrapping_add(digit.into()))
+    })
+}
 
 const SHARES: &str = "everlock shared: readers or permits hold this lock, and this key lasts \
     as long as any of them does; the keys beside it have their entries";
@@ -247,17 +242,25 @@ const NOBODY: &str = "everlock: no client has this owner id, since it is too lon
     records a number as the highest one of the lock, and deletes nothing";
 
 /// The owner in the value of a lock's key.
+///
+/// Special owners stand for something other than a client's lock. [`Blocker`](crate::protocol::vote::Blocker) has the
+/// small `acquired_at` numbers that serve the same purpose.
+///
+/// Nodes store and return these bytes, so they can't change. Only this file knows them. The scripts get them from
+/// here, through `node/redis/scripts.rs`.
+///
+/// Invariant: each such owner is too long for an owner id, so no client can extend or release its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum StoredOwner<'a> {
     #[display("{_0}")]
     Client(&'a str),
-    /// This owner has released the lock within its [minimum hold](self).
+    /// This owner has released the lock within its [minimum hold](rest).
     #[display("{FINISHED}{_0}")]
     Finished(&'a str),
     /// Readers or permits, whose entries are in other keys.
     #[display("{SHARES}")]
     Shares,
-    /// A placeholder. The text names its [next owner](self), or is empty.
+    /// A placeholder. The text names its [next owner](NextOwner), or is empty.
     #[display("{PLACEHOLDER}{_0}")]
     Placeholder(&'a str),
     /// An owner that is never stored. A release in its name records a sequence number, and deletes nothing.
@@ -301,22 +304,16 @@ impl<'a> StoredOwner<'a> {
     }
 }
 
-//~ The *next owner* of a placeholder is the candidate with the longest lease. It gets the lock when the leases of the
-//~ other candidates have ended.
-//~
-//~ Without this rule, a stale key on one peer would block the rebuilt node for as long as the holder's own lease, and
-//~ each further rebuild would spread that. `entry.lua` reads the same text.
-//~
-//~ Invariant: a next owner has the lock only after the leases of all other candidates.
-
 const BEFORE_TIME: &str = "; the last ";
 const BEFORE_OWNER: &str = " ms are for ";
 
-/// A Lua pattern that finds the time and the value of the next owner in the owner of a placeholder.
-pub(crate) fn lua_pattern() -> String {
-    format!("{BEFORE_TIME}(%d+){BEFORE_OWNER}(.*)")
-}
-
+/// The *next owner* of a placeholder is the candidate with the longest lease. It gets the lock when the leases of the
+/// other candidates have ended.
+///
+/// Without this rule, a stale key on one peer would block the rebuilt node for as long as the holder's own lease, and
+/// each further rebuild would spread that. `entry.lua` reads the same text.
+///
+/// Invariant: a next owner has the lock only after the leases of all other candidates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NextOwner<'a> {
     pub(crate) entry: Entry,
@@ -348,13 +345,18 @@ impl<'a> NextOwner<'a> {
     }
 }
 
-//~ Minimum holds: a lock that stays for some time after it was acquired, also if its job ends earlier.
-//~
-//~ The key lasts for the minimum from the start, since the holder may die. A release within the minimum leaves a
-//~ *finished* entry for the rest of it: a pinned entry with a [prefixed owner](StoredOwner). `finish.lua`
-//~ has the same rules.
-//~
-//~ Invariant: a minimum changes how long a key lasts, and never how long its holder may rely on it.
+/// A Lua pattern that finds the time and the value of the next owner in the owner of a placeholder.
+pub(crate) fn lua_pattern() -> String {
+    format!("{BEFORE_TIME}(%d+){BEFORE_OWNER}(.*)")
+}
+
+// Minimum holds: a lock stays for some time after it was acquired, also if its job ends earlier.
+//
+// The key lasts for the minimum from the start, since the holder may die. A release within the minimum leaves a
+// *finished* entry for the rest of it: a pinned entry with a prefixed owner (`StoredOwner`). `finish.lua`
+// has the same rules.
+//
+// Invariant: a minimum changes how long a key lasts, and never how long its holder may rely on it.
 
 /// The longest minimum hold: a month.
 pub const MAX_MIN_HOLD: Duration = Duration::from_hours(31 * 24);
@@ -370,12 +372,12 @@ pub(crate) fn rest(minimum: Duration, acquired_at: u64, number: u64) -> Duration
     minimum.saturating_sub(Duration::from_millis(number.saturating_sub(acquired_at) / 1_000))
 }
 
-//~ Revocations: an operator's order that one acquisition of a lock must not be extended.
-//~
-//~ A revocation is stored like a lock, under a key of its own for each lock and owner. So it expires, and rebuilds copy
-//~ it. Nodes refuse the owner's requests if the lock's `acquired_at` is not above the revocation's sequence number.
-//~
-//~ Invariant: a revocation ends no lock that its holder may rely on, so it can't cause a second holder.
+// Revocations: an operator orders that one acquisition of a lock must not be extended.
+//
+// A revocation is stored like a lock, under a key of its own for each lock and owner. So it expires, and rebuilds copy
+// it. Nodes refuse the owner's requests if the lock's `acquired_at` is not above the revocation's sequence number.
+//
+// Invariant: a revocation ends no lock that its holder may rely on, so it can't cause a second holder.
 
 /// The beginning of the keys of all revocations.
 pub(crate) const KEY_PREFIX: &str = "everlock~revoked:";
@@ -438,20 +440,20 @@ fn refusals<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> (usize, us
     })
 }
 
-//~ *Stale* values: those that dead rivals have left in the way of a holder's copies.
-//~
-//~ A node with such a value would count as failed for the holder, and rebuilds would spread it. But the rival may be
-//~ alive, and may still win with that node's vote. So the holder first sets a *cutoff* on a quorum of the nodes that
-//~ have its lock. From then on, these count no round with a sequence number up to the cutoff. Only then does the holder
-//~ delete the values up to that number. `stale.lua` does both.
-//~
-//~ That needs a quorum. But the holder's grant has *overtaken* the attempts with lower tokens, which can't win any
-//~ more. So it deletes their keys even if a node fails right after the grant.
-//~
-//~ The deletion may arrive after the next holder's round, so it spares values above the cutoff. A
-//~ placeholder has the highest sequence number of its owners for this.
-//~
-//~ Invariant: a value is deleted only if no round that it has voted for can be valid on a quorum, then or later.
+// Stale values: dead rivals may leave values in the way of a holder's copies.
+//
+// A node with such a value would count as failed for the holder, and rebuilds would spread it. But the rival may be
+// alive, and may still win with that node's vote. So the holder first sets a *cutoff* on a quorum of the nodes that
+// have its lock. From then on, these count no round with a sequence number up to the cutoff. Only then does the holder
+// delete the values up to that number. `stale.lua` does both.
+//
+// That needs a quorum. But the holder's grant has *overtaken* the attempts with lower tokens, which can't win any
+// more. So it deletes their keys even if a node fails right after the grant.
+//
+// The deletion may arrive after the next holder's round, so it spares values above the cutoff. A
+// placeholder has the highest sequence number of its owners for this.
+//
+// Invariant: a value is deleted only if no round that it has voted for can be valid on a quorum, then or later.
 
 /// Nodes take no cutoff that is further ahead of their clocks. So a client with a wrong clock can't stop later rounds.
 pub(crate) const MOST_AHEAD: Duration = Duration::from_millis(500);
@@ -485,12 +487,12 @@ pub(crate) fn lost_up_to(floor_base: FencingToken, votes_from: WallTime) -> u64 
     floor_base.as_u64().min(votes_from.plus(2 * MOST_AHEAD).as_micros())
 }
 
-//~ The sign that a name has holders without entries.
-//~
-//~ Such permits are from before an upgrade (`cluster/upgrade/format2.rs`). A lock with this suffix lasts as long as any of
-//~ them. Once they have entries, the upgrade gives it the number [`CONVERTED`].
-//~
-//~ Invariant: while a node has this lock with another number, it grants the name no new entry and no write lock.
+// Unconverted permits: a lock of its own shows that a name has holders without entries.
+//
+// Such permits are from before an upgrade (`cluster/upgrade/format2.rs`). A lock with this suffix lasts as long as any
+// of them. Once they have entries, the upgrade gives it the number `CONVERTED`.
+//
+// Invariant: while a node has this lock with another number, it grants the name no new entry and no write lock.
 
 /// The suffix to the first segment of the name.
 pub(crate) const SUFFIX: &str = "~permits";

@@ -187,8 +187,8 @@ impl TokenClock {
         }
     }
 
-    /// Makes the next sequence numbers higher than the cutoffs that a request may meet, after a round that `took` this long.
-    /// The clock is behind the nodes by up to a round trip, so a distant client would otherwise be cut off again.
+    /// Makes the next sequence numbers higher than the cutoffs that a request may meet, after a round that `took` this
+    /// long. The clock is behind the nodes by up to a round trip, so a distant client would otherwise be cut off again.
     pub(crate) fn pass_cutoffs(&mut self, took: Duration, now: Moment, median: WallTime) {
         self.align_after(took, now, median);
         self.pass(now, median.plus(took.max(LEAST_LEAD)).as_micros());

@@ -1,4 +1,7 @@
-//! How long a lock is valid, when it is renewed, and why it is lost.
+//! How long a lock is valid, when it is renewed and with which lease, and why it is lost.
+//!
+//! [`Drift`] shortens a lease to its validity, and [`LossReason`] says why a lock was lost. [`Pace`] times the
+//! renewals, [`SetUp`] chooses the default lease, and a [`Limit`] ends a lock that is renewed.
 //!
 //! Invariant: the validity ends before the lease does on any node, if the clocks' rates differ by less than
 //! the drift factor.
@@ -63,8 +66,6 @@ pub enum LossReason {
 /// A lock is renewed when this fraction of its validity is left: two more attempts fit in.
 pub(crate) const RENEW_AT: f64 = 2.0 / 3.0;
 
-//~ When a lock is renewed. All clients follow the same rules: `testing/scenarios/renewals.json` has their cases.
-
 /// The shortest time between renewals.
 pub(crate) const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
 /// After a failure, the next renewal follows after this fraction of the remaining validity.
@@ -73,6 +74,8 @@ pub(crate) const RETRY_AFTER: f64 = 0.25;
 const LONGEST_RETRY: Duration = Duration::from_millis(1_500);
 
 /// What the next renewal depends on. The methods return the time until that renewal.
+///
+/// All clients follow the same rules: `testing/scenarios/renewals.json` has their cases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     pub(crate) lease: Duration,
@@ -116,12 +119,6 @@ impl Pace {
     }
 }
 
-//~ The lease of a lock that renews itself, if its caller has chosen none. The proxy tells it to its clients.
-//~
-//~ A holder keeps its lock through an outage of 0.6 × lease − 4 s. Several servers go on while one of them is down, so a
-//~ short lease is enough there, and frees the name soon after a crash. The lease on a single node must also cover a
-//~ restart of its server, or a failover.
-
 /// The lease of a lock that nothing renews, and the default wherever no reason raises it.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 /// The default on a single primary. It covers an outage of 14 s.
@@ -130,6 +127,13 @@ const ON_ONE_PRIMARY: Duration = Duration::from_secs(30);
 const UNDER_SENTINEL: Duration = Duration::from_mins(1);
 
 /// What the default lease depends on.
+///
+/// The default is the lease of a lock that renews itself, if its caller has chosen none. The proxy tells it to its
+/// clients.
+///
+/// A holder keeps its lock through an outage of 0.6 × lease − 4 s. Several servers go on while one of them is down, so
+/// a short lease is enough there, and frees the name soon after a crash. The lease on a single node must also cover a
+/// restart of its server, or a failover.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SetUp {
     /// The number of nodes that have each lock.
@@ -161,22 +165,22 @@ pub(crate) fn within_max_hold(lease: Duration, rest: Duration) -> Duration {
     lease.min(rest.saturating_add(DEFAULT_LEASE))
 }
 
-//~ The limit of a guard's lock, and the leases that lead up to it.
-//~
-//~ A maximum hold ends the renewals, and the last lease then runs out. A time limit ends the lock itself, unless its holder
-//~ moves it.
-//~
-//~ With a lease of 10 s and a limit of 14 s, the acquire and the first renewal ask for 10 s, and the second renewal, after
-//~ 6.6 s, asks for 7.4 s. So the lock expires on the nodes at the limit, also if its holder has died by then. Nodes
-//~ count a lease from when they execute its request. If they do so late, the validity still ends at the limit, and the
-//~ holder's client then releases the lock.
-//~
-//~ That release must not end a later acquisition of the same owner, so it goes no further than the
-//~ grant's last sequence number. A section of `with_lock` that has a limit always asks the nodes,
-//~ since a lock that is passed on keeps its lease.
-//~
-//~ Invariant: a lease covers the validity that the holder may have read, also beyond a limit that was moved closer. A node
-//~ that has lost the lock stores it again for that lease, so a shorter one would give a second holder.
+// The following types limit a guard's lock, and choose the leases that lead up to the limit.
+//
+// A maximum hold ends the renewals, and the last lease then runs out. A time limit ends the lock itself, unless its
+// holder moves it.
+//
+// With a lease of 10 s and a limit of 14 s, the acquire and the first renewal ask for 10 s, and the second renewal,
+// after 6.6 s, asks for 7.4 s. So the lock expires on the nodes at the limit, also if its holder has died by then.
+// Nodes count a lease from when they execute its request. If they do so late, the validity still ends at the limit, and
+// the holder's client then releases the lock.
+//
+// That release must not end a later acquisition of the same owner, so it goes no further than the
+// grant's last sequence number. A section of `with_lock` that has a limit always asks the nodes,
+// since a lock that is passed on keeps its lease.
+//
+// Invariant: a lease covers the validity that the holder may have read, also beyond a limit that was moved closer. A
+// node that has lost the lock stores it again for that lease, so a shorter one would give a second holder.
 
 /// The lease of a lock and its bounds.
 #[derive(Clone, Copy, Debug)]
@@ -226,8 +230,8 @@ impl Limit {
 pub(crate) struct TimeLimit(pub(crate) Moment);
 
 impl TimeLimit {
-    /// The limit of a lock that was granted with this validity for the `first` lease. The `time` counts from the request
-    /// that won it.
+    /// The limit of a lock that was granted with this validity for the `first` lease. The `time` counts from the
+    /// request that won it.
     pub(crate) fn of_grant(
         time: Duration,
         valid_until: Moment,

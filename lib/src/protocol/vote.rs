@@ -1,4 +1,7 @@
-//! The nodes' votes and faults, and the size of a quorum.
+//! The nodes' votes and faults, the texts that explain them to users, and the size of a quorum.
+//!
+//! A node gives a [`Vote`], in which a [`Blocker`] may say what is in the way, or it fails with a [`Fault`]. A
+//! [`Reply`] is the answer of one node, and a [`Report`] has the votes of all. The texts for failed look-ups come last.
 //!
 //! Invariant: a node that fails is *unknown*. Its vote counts neither for a free lock nor for a held one.
 
@@ -157,6 +160,82 @@ impl Vote {
     pub(crate) const fn is_confirmation(&self) -> bool {
         matches!(self, Self::Granted | Self::Extended { .. })
     }
+
+    /// A refusal for this reason.
+    pub(crate) const fn blocked_by(blocker: Blocker, remaining: Duration) -> Self {
+        Self::Held { remaining: Some(remaining), since: Some(blocker.acquired_at()) }
+    }
+
+    /// Why the node has refused a request. `None` for other votes, and for the key of another Redlock client.
+    pub(crate) const fn blocker(&self) -> Option<Blocker> {
+        if let Self::Held { since: Some(acquired_at), .. } = self {
+            Some(Blocker::of(*acquired_at))
+        } else {
+            None
+        }
+    }
+
+    /// What an inspection has found on the node. `None` for other votes, and for the key of another Redlock client.
+    pub(crate) const fn found(&self) -> Option<Blocker> {
+        if let Self::Holder { since: Some(acquired_at), .. } = self {
+            Some(Blocker::of(*acquired_at))
+        } else {
+            None
+        }
+    }
+}
+
+/// What has a lock, or is in the way of a request, by the `acquired_at` of a value or a vote.
+///
+/// A few small `acquired_at` numbers stand for something other than a client's lock.
+///
+/// Nodes store and return these numbers, so they can't change. Only this type knows them. The scripts get them from
+/// here, through `node/redis/scripts.rs`.
+///
+/// Invariant: no round has such a sequence number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Blocker {
+    /// A rebuild has found several owners, and any of them may be the holder.
+    Placeholder,
+    /// Readers or permits.
+    Shares,
+    /// The reservation of an earlier waiter.
+    EarlierWaiter,
+    /// A holder whose permit is beyond the request's total.
+    HigherPermit,
+    /// The request's own owner is revoked.
+    Revocation,
+    /// An owner that took the lock with this sequence number. For entries, it is a digest of all of them.
+    Holder(u64),
+}
+
+impl Blocker {
+    pub(crate) const fn of(acquired_at: u64) -> Self {
+        match acquired_at {
+            0 => Self::Placeholder,
+            1 => Self::Shares,
+            11 => Self::EarlierWaiter,
+            12 => Self::HigherPermit,
+            1_000_000_000 => Self::Revocation,
+            acquired_at => Self::Holder(acquired_at),
+        }
+    }
+
+    /// Entries with this hash, which changes when the holders do.
+    pub(crate) const fn digest(hash: u64) -> Self {
+        Self::Holder(Self::HigherPermit.acquired_at() + 1 + (hash >> 24))
+    }
+
+    pub(crate) const fn acquired_at(self) -> u64 {
+        match self {
+            Self::Placeholder => 0,
+            Self::Shares => 1,
+            Self::EarlierWaiter => 11,
+            Self::HigherPermit => 12,
+            Self::Revocation => 1_000_000_000,
+            Self::Holder(acquired_at) => acquired_at,
+        }
+    }
 }
 
 /// The kind of a node's failure.
@@ -214,6 +293,7 @@ pub struct Fault {
     pub detail: Arc<str>,
 }
 
+// These methods say what a fault means for the command and for the node.
 impl Fault {
     /// Whether the fault lasts until an operator changes a setting.
     pub(crate) const fn needs_operator(&self) -> bool {
@@ -229,6 +309,90 @@ impl Fault {
     /// A failure before the command was sent, so that it never takes effect.
     pub(crate) fn unsent(kind: FaultKind, detail: impl Into<Arc<str>>) -> Self {
         Self { kind, maybe_done: false, detail: detail.into() }
+    }
+}
+
+// These methods write what users read about the fault of one node: first its cause, and then one remedy.
+impl Fault {
+    /// What the server has done, such as `refused the login`, without any address. This is for the proxy.
+    pub(crate) fn cause(&self) -> &'static str {
+        match self.kind {
+            FaultKind::Unreachable if self.is_of_tls() => "failed the TLS handshake",
+            FaultKind::Timeout if is_slow_dns(self) => "can't be reached in time",
+            FaultKind::Refused => "refused the connection",
+            FaultKind::Unreachable => "can't be reached",
+            FaultKind::Timeout => "did not answer within the timeout",
+            FaultKind::Disconnected => "has lost the connection",
+            FaultKind::Loading => "is loading its data",
+            FaultKind::ReadOnly => "is a read-only replica",
+            FaultKind::WritesDisabled => "refuses writes",
+            FaultKind::OutOfMemory => "is out of memory",
+            FaultKind::NotAuthenticated => "refused the login",
+            FaultKind::NoPermission => "gives the user no permission",
+            FaultKind::Backlog => "has a backlog of this client's commands",
+            FaultKind::Unsuitable => "can't be used",
+            FaultKind::Unexpected => "gave an unexpected answer",
+            FaultKind::Redirected => "does not serve the lock's hash slot now",
+            FaultKind::FailedOver => "has failed over",
+            FaultKind::UnknownCluster | FaultKind::Unconfirmed => "is not confirmed",
+        }
+    }
+
+    /// The [cause](Self::cause) with the details and the remedy.
+    pub(crate) fn explained(&self) -> String {
+        use self::FaultKind::{FailedOver, OutOfMemory, Unconfirmed, UnknownCluster, Unsuitable};
+        let (cause, detail) = (self.cause(), &*self.detail);
+        let is_sentence = self.look_up_advice().is_some()
+            || matches!(
+                self.kind,
+                FailedOver | OutOfMemory | Unconfirmed | UnknownCluster | Unsuitable
+            );
+        if is_sentence && !detail.is_empty() {
+            return format!("{cause}: {detail}");
+        }
+        // Otherwise the detail quotes the server or the system, and a remedy may follow.
+        let (quoted, remedy) = match detail.split_once("; ") {
+            Some((quoted, remedy)) => (quoted, Some(remedy)),
+            None => (detail, self.usual_remedy()),
+        };
+        let is_news = !quoted.is_empty() && !quoted.starts_with("Connection refused");
+        let quoted = is_news.then(|| format!(" ({quoted})"));
+        let remedy = remedy.map(|remedy| format!(": {remedy}"));
+        format!("{cause}{}{}", quoted.unwrap_or_default(), remedy.unwrap_or_default())
+    }
+
+    /// Whether waiting is no remedy, since a setting must change.
+    pub(crate) fn is_of_settings(&self) -> bool {
+        // A client that is short of CPU is too slow to change a marker, and that passes.
+        let is_strange =
+            self.kind == FaultKind::Unexpected && !self.detail.contains("marker keeps changing");
+        self.needs_operator() || self.is_of_tls() || is_strange
+    }
+
+    pub(crate) fn is_of_tls(&self) -> bool {
+        ["peer certificate", "fatal alert", "without TLS"].iter().any(|it| self.detail.contains(it))
+    }
+
+    const fn usual_remedy(&self) -> Option<&'static str> {
+        match self.kind {
+            FaultKind::Refused | FaultKind::Unreachable => {
+                Some("check the address, and that Redis runs")
+            }
+            FaultKind::Timeout => Some("check the network, and the load of both machines"),
+            FaultKind::ReadOnly => Some("give the address of its primary"),
+            _ => None,
+        }
+    }
+
+    /// If look-ups fail: the cause and the remedy, without any address. This is for the proxy.
+    pub(crate) fn look_up_advice(&self) -> Option<String> {
+        if self.detail.contains(NO_PRIMARY) {
+            return Some(format!("{NO_PRIMARY}: {OF_SENTINELS}"));
+        }
+        if is_slow_dns(self) {
+            return Some(warning(self));
+        }
+        is_warning(&self.detail).then(|| format!("{LOOK_UPS_FAIL}: {OF_CONNECTIONS}"))
     }
 }
 
@@ -339,162 +503,10 @@ impl fmt::Display for Report {
     }
 }
 
-//~ The small `acquired_at` numbers in votes and stored values, which stand for something else than a client's lock.
-//~
-//~ Nodes store and return these numbers, so they can't change. Only this file knows them. The scripts get them from
-//~ here, through `node/redis/scripts.rs`.
-//~
-//~ Invariant: no round has such a sequence number.
-
-/// What has a lock, or is in the way of a request, by the `acquired_at` of a value or a vote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Blocker {
-    /// A rebuild has found several owners, and any of them may be the holder.
-    Placeholder,
-    /// Readers or permits.
-    Shares,
-    /// The reservation of an earlier waiter.
-    EarlierWaiter,
-    /// A holder whose permit is beyond the request's total.
-    HigherPermit,
-    /// The request's own owner is revoked.
-    Revocation,
-    /// An owner that took the lock with this sequence number. For entries, it is a digest of all of them.
-    Holder(u64),
-}
-
-impl Blocker {
-    pub(crate) const fn of(acquired_at: u64) -> Self {
-        match acquired_at {
-            0 => Self::Placeholder,
-            1 => Self::Shares,
-            11 => Self::EarlierWaiter,
-            12 => Self::HigherPermit,
-            1_000_000_000 => Self::Revocation,
-            acquired_at => Self::Holder(acquired_at),
-        }
-    }
-
-    /// Entries with this hash, which changes when the holders do.
-    pub(crate) const fn digest(hash: u64) -> Self {
-        Self::Holder(Self::HigherPermit.acquired_at() + 1 + (hash >> 24))
-    }
-
-    pub(crate) const fn acquired_at(self) -> u64 {
-        match self {
-            Self::Placeholder => 0,
-            Self::Shares => 1,
-            Self::EarlierWaiter => 11,
-            Self::HigherPermit => 12,
-            Self::Revocation => 1_000_000_000,
-            Self::Holder(acquired_at) => acquired_at,
-        }
-    }
-}
-
-impl Vote {
-    /// A refusal for this reason.
-    pub(crate) const fn blocked_by(blocker: Blocker, remaining: Duration) -> Self {
-        Self::Held { remaining: Some(remaining), since: Some(blocker.acquired_at()) }
-    }
-
-    /// Why the node has refused a request. `None` for other votes, and for the key of another Redlock client.
-    pub(crate) const fn blocker(&self) -> Option<Blocker> {
-        if let Self::Held { since: Some(acquired_at), .. } = self {
-            Some(Blocker::of(*acquired_at))
-        } else {
-            None
-        }
-    }
-
-    /// What an inspection has found on the node. `None` for other votes, and for the key of another Redlock client.
-    pub(crate) const fn found(&self) -> Option<Blocker> {
-        if let Self::Holder { since: Some(acquired_at), .. } = self {
-            Some(Blocker::of(*acquired_at))
-        } else {
-            None
-        }
-    }
-}
-
-//~ What users read about the fault of one node: first its cause, and then one remedy.
-
-impl Fault {
-    /// What the server has done, such as `refused the login`, without any address. This is for the proxy.
-    pub(crate) fn cause(&self) -> &'static str {
-        match self.kind {
-            FaultKind::Unreachable if self.is_of_tls() => "failed the TLS handshake",
-            FaultKind::Timeout if is_slow_dns(self) => "can't be reached in time",
-            FaultKind::Refused => "refused the connection",
-            FaultKind::Unreachable => "can't be reached",
-            FaultKind::Timeout => "did not answer within the timeout",
-            FaultKind::Disconnected => "has lost the connection",
-            FaultKind::Loading => "is loading its data",
-            FaultKind::ReadOnly => "is a read-only replica",
-            FaultKind::WritesDisabled => "refuses writes",
-            FaultKind::OutOfMemory => "is out of memory",
-            FaultKind::NotAuthenticated => "refused the login",
-            FaultKind::NoPermission => "gives the user no permission",
-            FaultKind::Backlog => "has a backlog of this client's commands",
-            FaultKind::Unsuitable => "can't be used",
-            FaultKind::Unexpected => "gave an unexpected answer",
-            FaultKind::Redirected => "does not serve the lock's hash slot now",
-            FaultKind::FailedOver => "has failed over",
-            FaultKind::UnknownCluster | FaultKind::Unconfirmed => "is not confirmed",
-        }
-    }
-
-    /// The [cause](Self::cause) with the details and the remedy.
-    pub(crate) fn explained(&self) -> String {
-        use self::FaultKind::{FailedOver, OutOfMemory, Unconfirmed, UnknownCluster, Unsuitable};
-        let (cause, detail) = (self.cause(), &*self.detail);
-        let is_sentence = self.look_up_advice().is_some()
-            || matches!(
-                self.kind,
-                FailedOver | OutOfMemory | Unconfirmed | UnknownCluster | Unsuitable
-            );
-        if is_sentence && !detail.is_empty() {
-            return format!("{cause}: {detail}");
-        }
-        // Otherwise the detail quotes the server or the system, and a remedy may follow.
-        let (quoted, remedy) = match detail.split_once("; ") {
-            Some((quoted, remedy)) => (quoted, Some(remedy)),
-            None => (detail, self.usual_remedy()),
-        };
-        let is_news = !quoted.is_empty() && !quoted.starts_with("Connection refused");
-        let quoted = is_news.then(|| format!(" ({quoted})"));
-        let remedy = remedy.map(|remedy| format!(": {remedy}"));
-        format!("{cause}{}{}", quoted.unwrap_or_default(), remedy.unwrap_or_default())
-    }
-
-    /// Whether waiting is no remedy, since a setting must change.
-    pub(crate) fn is_of_settings(&self) -> bool {
-        // A client that is short of CPU is too slow to change a marker, and that passes.
-        let is_strange =
-            self.kind == FaultKind::Unexpected && !self.detail.contains("marker keeps changing");
-        self.needs_operator() || self.is_of_tls() || is_strange
-    }
-
-    pub(crate) fn is_of_tls(&self) -> bool {
-        ["peer certificate", "fatal alert", "without TLS"].iter().any(|it| self.detail.contains(it))
-    }
-
-    const fn usual_remedy(&self) -> Option<&'static str> {
-        match self.kind {
-            FaultKind::Refused | FaultKind::Unreachable => {
-                Some("check the address, and that Redis runs")
-            }
-            FaultKind::Timeout => Some("check the network, and the load of both machines"),
-            FaultKind::ReadOnly => Some("give the address of its primary"),
-            _ => None,
-        }
-    }
-}
-
-//~ What users read when look-ups fail.
-//~
-//~ A [`Fault`] can't get more fields, and its kinds are labels in users' metrics. So the functions of this file both
-//~ write these texts and recognise them.
+// Users read the following texts when look-ups fail.
+//
+// A `Fault` can't get more fields, and its kinds are labels in users' metrics. So the functions below and
+// `Fault::look_up_advice` both write these texts and recognise them.
 
 const LOOK_UPS_FAIL: &str = "look-ups of the node's address fail, so it may lead to another server";
 const OF_CONNECTIONS: &str = "new connections fail: check DNS, the password and maxclients; if a NAT \
@@ -542,19 +554,6 @@ pub(crate) fn refusal(fault: Option<&Fault>, longest_lease: Duration) -> Fault {
     let kind =
         if longest_lease.is_zero() { FaultKind::Unreachable } else { FaultKind::Unconfirmed };
     Fault::unsent(kind, fault.map_or_default(warning))
-}
-
-impl Fault {
-    /// If look-ups fail: the cause and the remedy, without any address. This is for the proxy.
-    pub(crate) fn look_up_advice(&self) -> Option<String> {
-        if self.detail.contains(NO_PRIMARY) {
-            return Some(format!("{NO_PRIMARY}: {OF_SENTINELS}"));
-        }
-        if is_slow_dns(self) {
-            return Some(warning(self));
-        }
-        is_warning(&self.detail).then(|| format!("{LOOK_UPS_FAIL}: {OF_CONNECTIONS}"))
-    }
 }
 
 #[cfg(test)]

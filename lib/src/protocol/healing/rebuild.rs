@@ -1,7 +1,11 @@
-//! Decides which value a rebuilt node gets for a lock, from the values on its peers.
+//! Decides which value a rebuilt node gets for a lock, from the values on its peers, and finds nodes that lack a lock.
 //!
 //! A *witness* is one read of the lock from each peer, after the new generation was announced there. The peers
 //! share a node with every quorum. So a lock that is valid by a vote of the old server is in every witness.
+//!
+//! A [`Candidate`] is an owner that may hold the lock, and a [`Witness`] has those of one read. The rules for
+//! conversions and for shared locks follow. [`gaps`] finds voting nodes that lack a held lock, and [`tombstone`] has
+//! the records of releases.
 //!
 //! Invariant: the node keeps each lock that was in all witnesses, for at least the rest of its lease.
 
@@ -18,7 +22,8 @@ use crate::protocol::shared::PermitNumbers;
 use crate::protocol::stored::{Entry, NextOwner, StoredOwner};
 use crate::protocol::vote::{Blocker, majority};
 
-/// The time between the two passes of a rebuild. Attempts that fail are undone within it, so their copies can be deleted.
+/// The time between the two passes of a rebuild. Attempts that fail are undone within it, so their copies can be
+/// deleted.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(450);
 
 /// The value of a lock's key on one node.
@@ -201,9 +206,9 @@ fn next_owner(candidates: &[Candidate]) -> Option<NextOwner<'_>> {
     Some(NextOwner { entry: entry.held_at(0), owner, time })
 }
 
-//~ Joins the values that the peers of a rebuild have for one lock.
-
 /// Those who may hold a lock, by one read of it from each peer.
+///
+/// It joins the values that the peers have for that lock.
 pub(crate) struct Witness {
     pub(crate) owners: Vec<Candidate>,
     pub(crate) shares: Vec<StoredShare>,
@@ -248,12 +253,12 @@ impl Witness {
     }
 }
 
-//~ Lets a rebuild take an owner's read and write entries for one acquisition.
-//~
-//~ A downgrade replaces the writer's key or entry by a read entry, and an upgrade does the reverse. Each node converts
-//~ at its own time, so the peers may differ, and so may two witnesses.
-//~
-//~ Invariant: if an owner had a lock of either kind on a quorum all the time, the rebuilt node keeps writers out.
+// Conversions: a rebuild takes an owner's read and write entries for one acquisition.
+//
+// A downgrade replaces the writer's key or entry by a read entry, and an upgrade does the reverse. Each node converts
+// at its own time, so the peers may differ, and so may two witnesses.
+//
+// Invariant: if an owner had a lock of either kind on a quorum all the time, the rebuilt node keeps writers out.
 
 /// Adds the readers that have had a quorum only together with the peers on which they are writers.
 fn add_converting(
@@ -304,10 +309,10 @@ pub(crate) fn has_converted(earlier: &[StoredShare], later: &[StoredShare]) -> b
     gone.any(|(owner, is_exclusive)| later.contains(&(owner, !is_exclusive)))
 }
 
-//~ Decides which readers and permits a rebuilt node gets.
-//~
-//~ It gets the entries of all peers, also those that conflict. A node extends no entry while another one conflicts
-//~ with it, so these act like a placeholder.
+// Shared locks: these rules decide which readers and permits a rebuilt node gets.
+//
+// The node gets the entries of all peers, also those that conflict. A node extends no entry while another one conflicts
+// with it, so these act like a placeholder.
 
 /// Tells the entries of a lock apart: the owner id, and whether it is the entry of an upgrade.
 pub(crate) type ShareId = (Arc<str>, bool);
@@ -329,17 +334,6 @@ impl StoredShare {
     pub(crate) fn id(&self) -> ShareId {
         (Arc::clone(&self.owner), self.permits.is_exclusive())
     }
-}
-
-/// The entries of several nodes, with those of the same owner together.
-pub(crate) fn by_owner<'a>(
-    nodes: impl IntoIterator<Item = &'a [StoredShare]>,
-) -> BTreeMap<ShareId, Vec<&'a StoredShare>> {
-    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for share in nodes.into_iter().flatten() {
-        all.entry(share.id()).or_default().push(share);
-    }
-    all
 }
 
 /// The entries and permits in a witness that may have been on a quorum of the cluster's `nodes`.
@@ -373,9 +367,20 @@ pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<EndedSha
     own.iter().filter_map(ended).collect()
 }
 
-//~ Finds the nodes that vote, but lack a held lock, since they were stopped or cut off for a while.
-//~
-//~ Such a node is safe. But if another one fails, the lock has no quorum any more, and its holder can't extend it.
+/// The entries of several nodes, with those of the same owner together.
+pub(crate) fn by_owner<'a>(
+    nodes: impl IntoIterator<Item = &'a [StoredShare]>,
+) -> BTreeMap<ShareId, Vec<&'a StoredShare>> {
+    let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for share in nodes.into_iter().flatten() {
+        all.entry(share.id()).or_default().push(share);
+    }
+    all
+}
+
+// Gaps: a node may vote, but lack a held lock, since it was stopped or cut off for a while.
+//
+// Such a node is safe. But if another one fails, the lock has no quorum any more, and its holder can't extend it.
 
 /// The lease of a copy is the rest of the validity, so it is shorter by the drift and the time of the request.
 const SHORTER_BY: Duration = Duration::from_secs(1);
@@ -386,21 +391,6 @@ pub(crate) type LackedAcquisition = (usize, u64);
 
 /// An owner with the permits that it has, if the lock is shared.
 type OwnerPermits<'a> = (&'a [u8], Option<&'a [u16]>);
-
-/// Each holder in a value, with its `acquired_at` and its lease.
-fn holders(lock: &StoredLock) -> Vec<(OwnerPermits<'_>, u64, Duration)> {
-    if let Some(shares) = &lock.shares {
-        let entries = shares.iter();
-        return entries
-            .map(|it| {
-                ((it.owner.as_bytes(), Some(&*it.permits.numbers)), it.entry.since(), it.lease)
-            })
-            .collect();
-    }
-    let whole = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
-    let whole = whole.map(|(entry, owner)| (StoredOwner::job(owner.as_bytes()), entry.since()));
-    whole.map(|(owner, acquired_at)| ((owner, None), acquired_at, lock.lease)).into_iter().collect()
-}
 
 /// The nodes that lack a holder that a quorum has, or would lose it earlier. `values` has one lock on all nodes.
 pub(crate) fn gaps(values: &[Option<&StoredLock>]) -> BTreeSet<LackedAcquisition> {
@@ -426,6 +416,21 @@ pub(crate) fn gaps(values: &[Option<&StoredLock>]) -> BTreeSet<LackedAcquisition
         gaps.extend(lacking.map(|node| (node, acquired_at)));
     }
     gaps
+}
+
+/// Each holder in a value, with its `acquired_at` and its lease.
+fn holders(lock: &StoredLock) -> Vec<(OwnerPermits<'_>, u64, Duration)> {
+    if let Some(shares) = &lock.shares {
+        let entries = shares.iter();
+        return entries
+            .map(|it| {
+                ((it.owner.as_bytes(), Some(&*it.permits.numbers)), it.entry.since(), it.lease)
+            })
+            .collect();
+    }
+    let whole = std::str::from_utf8(&lock.value).ok().and_then(Entry::parse);
+    let whole = whole.map(|(entry, owner)| (StoredOwner::job(owner.as_bytes()), entry.since()));
+    whole.map(|(owner, acquired_at)| ((owner, None), acquired_at, lock.lease)).into_iter().collect()
 }
 
 #[cfg(test)]

@@ -5,16 +5,17 @@
 //! Suppose that a client asks three nodes for a lock with a lease of 10 s.
 //!
 //! 1. It notes the time.
-//! 2. It proposes a fencing token, and sends each node the command to store the lock, unless the node has it already. This
-//!    is one *round* ([`Proposal::into_round`]).
-//! 3. It counts the votes, until a majority of the nodes has granted the lock, or no longer can ([`Round::reply`]). A node
-//!    grants the lock only if the token is higher than those that it has seen before.
-//! 4. Two nodes have granted the lock after 2 ms. The validity is then 10 s, less these 2 ms and a margin for clock drift.
-//!    If enough is left, the attempt has won ([`Acquire::after_win`]).
+//! 2. It proposes a fencing token, and sends each node the command to store the lock, unless the node has it already.
+//!    This is one *round* ([`Proposal::into_round`]).
+//! 3. It counts the votes, until a majority of the nodes has granted the lock, or no longer can ([`Round::reply`]). A
+//!    node grants the lock only if the token is higher than those that it has seen before.
+//! 4. Two nodes have granted the lock after 2 ms. The validity is then 10 s, less these 2 ms and a margin for clock
+//!    drift. If enough is left, the attempt has won ([`Acquire::after_win`]).
 //! 5. Otherwise, the client undoes the round on each node that may have stored the lock ([`Round::undo`]).
 //!
-//! Any two majorities share a node, and that node keeps the first lock for its whole lease. So no other owner can win within
-//! the validity. If the attempt has failed, `protocol/waiting/retry.rs` decides when the request makes the next one.
+//! Any two majorities share a node, and that node keeps the first lock for its whole lease. So no other owner can win
+//! within the validity. If the attempt has failed, `protocol/waiting/retry.rs` decides when the request makes the next
+//! one.
 //!
 //! # Beyond the plain case
 //!
@@ -22,7 +23,7 @@
 //!
 //! - the first round, which uses `SET` and no script, has found the key, but not who holds it;
 //! - the token was too low, or with FIFO, the [ticket](TicketState);
-//! - the owner has the lock already, so that the next round must [adopt](adoption) it;
+//! - the owner has the lock already, so that the next round must [adopt](crate::protocol::quorum::Adoption) it;
 //! - the round has asked only the nodes of the last quorum at once, and one of them has not granted the lock.
 //!
 //! Readers and the holders of permits ask for an entry of the lock instead of all of it, in the same rounds.
@@ -33,9 +34,12 @@
 //!     └──── (ReadingTombstones) ─▶ Ended
 //! ```
 //!
+//! [`Acquire`] is the machine. It reads its client through [`AttemptView`], and gets an [`Input`] for each round. A
+//! [`Proposal`] becomes a [`Round`], and a round that a quorum has granted becomes a [`Winner`].
+//!
 //! Invariants:
-//! - A round that does not acquire the lock is undone on every node that has taken it, or may still take it. That includes
-//!   a round whose caller goes away.
+//! - A round that does not acquire the lock is undone on every node that has taken it, or may still take it. That
+//!   includes a round whose caller goes away.
 //! - A round that was undone acquires no lock.
 //! - No undo reverses an adoption or a downgrade. So no round adopts a value after its caller has left.
 
@@ -111,7 +115,8 @@ pub(crate) struct Start {
 pub(crate) enum Outcome {
     /// The caller must either [take](Acquire::take) the lock, or [give it back](Acquire::give_back).
     Won(Granted, Summary),
-    /// The owner has the lock already, and the request has [deferred](Adoption::Deferred) its adoption. It holds nothing.
+    /// The owner has the lock already, and the request has [deferred](Adoption::Deferred) its adoption. It holds
+    /// nothing.
     Adoptable(Granted),
     /// [`Effect::Fail`] has the reason. A node may have missed a release, which the caller should pass on.
     Failed(Option<Missed>),
@@ -140,8 +145,8 @@ pub(crate) struct Acquire {
     keep: Keep,
     /// The rounds that count towards [`MAX_ROUNDS`].
     rounds: u32,
-    /// Earlier rounds that have got the permits which the present one asks for. They are undone only at the end, so that
-    /// nobody else gets these permits in between.
+    /// Earlier rounds that have got the permits which the present one asks for. They are undone only at the end, so
+    /// that nobody else gets these permits in between.
     kept: Vec<Lost>,
     wanted: Wanted,
     /// Replies that arrive after a round has won, and before `end_round`.
@@ -169,16 +174,16 @@ impl Acquire {
         }
     }
 
-    /// The caller takes the lock that the attempt has won. Only now is it copied to the nodes that lack it, since no undo
-    /// would delete a copy.
+    /// The caller takes the lock that the attempt has won. Only now is it copied to the nodes that lack it, since no
+    /// undo would delete a copy.
     pub(crate) fn take(&mut self) {
         if let State::Won(winner) = &mut self.state {
             winner.take(&mut self.effects);
         }
     }
 
-    /// The caller does not take the lock, so the round is undone. A release would also end the lock of other requests with
-    /// the same owner id.
+    /// The caller does not take the lock, so the round is undone. A release would also end the lock of other requests
+    /// with the same owner id.
     pub(crate) fn give_back(&mut self, client: &impl AttemptView, now: Moment) {
         if let State::Won(winner) = &self.state {
             self.effects.push(winner.undo(client, true, now));
@@ -301,7 +306,8 @@ impl Acquire {
         Some(Proposal { above, adopts, permits, ..Proposal::default() })
     }
 
-    /// For readers and permits: the round for the permits that a quorum has given the `lost` one, whose token was too low.
+    /// For readers and permits: the round for the permits that a quorum has given the `lost` one, whose token was too
+    /// low.
     fn for_same_permits(&self, client: &impl AttemptView, lost: &Lost) -> Option<Proposal> {
         // After an undo, others may have held the permits.
         let floor = lost.votes.floor_of_takers().filter(|_| !lost.round.is_undone)?;
@@ -461,7 +467,8 @@ impl<C: AttemptView> Machine<C> for Acquire {
     }
 }
 
-//~ What the [machine of an attempt](self) reads of its client, and what it has it do. `client/attempt.rs` is that client.
+// The following types say what the machine reads of its client, and what it has the client do. `client/attempt.rs` is
+// that client.
 
 /// What a request asks the nodes for. It is the same in all of its attempts.
 #[derive(Clone, Debug)]
@@ -509,8 +516,8 @@ impl Goal {
         }
     }
 
-    /// The highest permit that later requests may get while this one waits. `None` if the `replies` that have refused it
-    /// show that later requests can't starve it.
+    /// The highest permit that later requests may get while this one waits. `None` if the `replies` that have refused
+    /// it show that later requests can't starve it.
     fn limit_for_others(&self, replies: &Replies) -> Option<u16> {
         replies.votes().flatten().find_map(|vote| {
             let Vote::Held { since: Some(acquired_at), .. } = vote else { return None };
@@ -521,7 +528,8 @@ impl Goal {
     }
 }
 
-/// What the machine reads of the client that runs it. No method changes anything, except that `random` advances its generator.
+/// What the machine reads of the client that runs it. No method changes anything, except that `random` advances its
+/// generator.
 pub(crate) trait AttemptView {
     fn goal(&self) -> &Goal;
 
@@ -561,7 +569,8 @@ pub(crate) enum Effect {
     FindLeftover,
     /// A round has ended without the lock. One that has won has its summary in the outcome.
     RoundEnded(Summary),
-    /// The attempt has failed. Its last round was `proposed` at this event index, and a quorum `took` this long to reply.
+    /// The attempt has failed. Its last round was `proposed` at this event index, and a quorum `took` this long to
+    /// reply.
     Fail { reason: Failure, votes: Arc<VoteCount>, proposed: u64, took: Option<Duration> },
     /// The request's ticket is now this one. When the request ends, the client must remove it from the nodes' queues.
     NoteTicket(Turn),
@@ -598,13 +607,6 @@ pub(crate) struct LastRound {
     pub(crate) settled: usize,
 }
 
-//~ What the client draws for a round of an attempt, and hands to the machine.
-//~
-//~ The attempts of a client share its token clock, and may run on several threads. So the machine only says what it
-//~ [needs](Needs), and the client draws that while it has locked the clock.
-//~
-//~ Invariant: a round's sequence number is never below its token, and no two rounds of a request have the same one.
-
 /// Which parts of an [`Input`] the next round needs. The client draws them in this order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Needs {
@@ -615,6 +617,11 @@ pub(crate) struct Needs {
 }
 
 /// The values that the client has drawn for one round. Those that the round does not need are `None`.
+///
+/// The attempts of a client share its token clock, and may run on several threads. So the machine only says what it
+/// [needs](Needs), and the client draws that while it has locked the clock.
+///
+/// Invariant: a round's sequence number is never below its token, and no two rounds of a request have the same one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Input {
     /// A sequence number from which the round makes a new ticket.
@@ -643,7 +650,8 @@ pub(crate) struct TokenRule {
 }
 
 impl TokenRule {
-    /// Draws the sequence number and the token. The quorum that orders the tokens of a lock then orders its numbers, too.
+    /// Draws the sequence number and the token. The quorum that orders the tokens of a lock then orders its numbers,
+    /// too.
     ///
     /// `last` is the sequence number of the request's last round that was ahead of the clock, and this updates it.
     #[inline]
@@ -686,12 +694,12 @@ impl TokenRule {
     }
 }
 
-//~ Makes the command of a round: its token, its permits, and the way in which it goes to the nodes.
-
 /// A node that is not among the first ones defers an acquire for at most this time.
 const LONGEST_DELAY: Duration = Duration::from_millis(10);
 
 /// What a round asks for beyond the request's goal.
+///
+/// It makes the round's command: its token, its permits, and the way in which it goes to the nodes.
 #[derive(Clone, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Proposal {
@@ -701,7 +709,7 @@ struct Proposal {
     is_fresh: bool,
     /// Whether other clients are known to want the lock.
     is_contended: bool,
-    /// Whether the last round has shown that it must [adopt](crate::protocol::quorum) the owner's values.
+    /// Whether the last round has shown that it must [adopt](crate::protocol::quorum::Adoption) the owner's values.
     adopts: bool,
     /// The permits that the owner has on other nodes.
     permits: Option<Vec<u16>>,
@@ -829,17 +837,17 @@ impl Proposal {
     }
 }
 
-//~ One round of an attempt: how long it waits for the nodes, and where it must be undone.
-//~
-//~ The examples have the nodes N1, N2 and N3, and the owners A, B and C. Suppose that N1 grants A's round, N2 refuses
-//~ it, and N3 times out. The round has failed, and A sends the undo to both N1 and N3. N3 may only be stopped, and
-//~ execute the acquire when it continues. Without the undo, it would then refuse all other owners for a whole lease.
-
 /// After a refusal, a round with a ticket waits this long for the remaining nodes. So do others that need them, or for
 /// as long as the round has taken if that is longer.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A round that was sent.
+///
+/// It decides how long it waits for the nodes, and where it must be undone.
+///
+/// The examples have the nodes N1, N2 and N3, and the owners A, B and C. Suppose that N1 grants A's round, N2 refuses
+/// it, and N3 times out. The round has failed, and A sends the undo to both N1 and N3. N3 may only be stopped, and
+/// execute the acquire when it continues. Without the undo, it would then refuse all other owners for a whole lease.
 #[derive(Clone, Debug)]
 struct Round {
     id: RoundId,
@@ -852,41 +860,13 @@ struct Round {
     route: Route,
     keep: Keep,
     has_ticket: bool,
-    /// Whether it [adopts](crate::protocol::quorum) the values of other requests of the owner.
+    /// Whether it [adopts](crate::protocol::quorum::Adoption) the values of other requests of the owner.
     adopts: bool,
     phase: Phase,
     /// The time until a quorum had replied, or the node timeout was over. `None` if it was decided sooner.
     took: Option<Duration>,
     /// Whether it was undone while it waited for stragglers.
     is_undone: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Phase {
-    /// Fewer than a quorum of the nodes that vote have replied.
-    Counting,
-    /// A minority of slow nodes decides the result. The round keeps its values for a short time, and is then undone.
-    Keeping,
-    /// It waits for these slow nodes until its `end`.
-    Listening,
-    /// It was refused while other nodes have failed, and waits until a quorum has answered.
-    Outvoted,
-    /// It was refused, but a missing reply still matters.
-    Refused,
-    Decided(Result<Won, Failure>),
-}
-
-/// Why a round is undone.
-#[derive(Clone, Copy)]
-enum Undoing {
-    /// It can't win, or must not.
-    Lost,
-    /// The next round has asked for its permits, and has replaced its value.
-    Replaced,
-    /// It is the last one of an attempt that has failed at this time.
-    Failed(Moment),
-    /// Its caller has gone away at this time.
-    Cancelled(Moment),
 }
 
 impl Round {
@@ -945,8 +925,8 @@ impl Round {
     /// Waits for a minority of nodes that decides the result. If they are late, the round is undone meanwhile.
     ///
     /// B holds the lock on N1 and N2, and N2 hangs. A's round is refused by N1 and takes N3, so N2 decides it. But B
-    /// must copy its lock to N3 to renew it. If each rival kept N3 until N2 timed out, B would lose the lock. So A undoes
-    /// its round after the short time of `keep`, and then only listens.
+    /// must copy its lock to N3 to renew it. If each rival kept N3 until N2 timed out, B would lose the lock. So A
+    /// undoes its round after the short time of `keep`, and then only listens.
     ///
     /// After that undo, the round must not win. Suppose that N1 only has a dead client's key, and N2 is just slow:
     ///
@@ -955,7 +935,8 @@ impl Round {
     /// 3. C acquires the lock on N2 and N3.
     /// 4. N2's reply arrives. A has now counted two grants, and would hold the lock beside C.
     ///
-    /// So [`Self::conclude`] turns a win into `AskAgain`. That next round keeps its nodes until the timeout, or A could never win with N2.
+    /// So [`Self::conclude`] turns a win into `AskAgain`. That next round keeps its nodes until the timeout, or A could
+    /// never win with N2.
     fn wait_for_stragglers(
         &mut self,
         client: &impl AttemptView,
@@ -1037,8 +1018,8 @@ impl Round {
     ///   that. Without N3's reply, the caller must not be told that nothing has changed.
     /// - A try-lock waits briefly, to tell a holder from a collision. If N1 has a value of B and N2 one of C, only N3
     ///   shows whether B or C has a quorum. If neither has, the lock may be free in a moment.
-    /// - Any request waits beside a node that has failed. If N3 is dead, the refusal of N1 decides the round, but only N2
-    ///   shows the holder. Without that reply, a waiter would keep trying for as long as the lock is held.
+    /// - Any request waits beside a node that has failed. If N3 is dead, the refusal of N1 decides the round, but only
+    ///   N2 shows the holder. Without that reply, a waiter would keep trying for as long as the lock is held.
     /// - A request with a ticket waits briefly, since it must wait anyway. A node that refuses in time needs no undo.
     fn needs_more_refusals(&self, goal: &Goal, votes: &VoteCount) -> bool {
         let may_be_collision = || {
@@ -1075,7 +1056,8 @@ impl Round {
             effects.extend(guarded.cloned().map(Effect::NoteGuard));
         }
         if votes.any(|vote| matches!(vote, Vote::Newer { .. })) {
-            // Beside this round's values, a leftover may have looked like a held lock to the client that searches for it.
+            // Beside this round's values, a leftover may have looked like a held lock to the client that searches for
+            // it.
             effects.push(Effect::FindLeftover);
         }
         if replies.needs_check() {
@@ -1083,11 +1065,11 @@ impl Round {
         }
     }
 
-    /// Step 5: the undo on all nodes that have taken the lock, or may still take it. `None` if the round has won, since its
-    /// winner undoes it.
+    /// Step 5: the undo on all nodes that have taken the lock, or may still take it. `None` if the round has won, since
+    /// its winner undoes it.
     ///
-    /// A round that [is undone](Self::wait_for_stragglers) already needs this, too. If a node has answered the acquire with
-    /// `NOSCRIPT`, the session sends the acquire again, and the node may execute it after the first undo.
+    /// A round that [is undone](Self::wait_for_stragglers) already needs this, too. If a node has answered the acquire
+    /// with `NOSCRIPT`, the session sends the acquire again, and the node may execute it after the first undo.
     fn undo(&self, client: &impl AttemptView, votes: &VoteCount, why: Undoing) -> Option<Effect> {
         let (goal, replies) = (client.goal(), votes.replies());
         let is_cancelled = matches!(why, Undoing::Cancelled(_));
@@ -1128,8 +1110,8 @@ impl Round {
 
     /// Its token, if the next round would propose it again. The nodes that have seen it would refuse that.
     ///
-    /// A client whose clock has gained 300 ms in a long rest corrects that with its first reply. Its sequence numbers never
-    /// fall, so they hardly rise for these 300 ms.
+    /// A client whose clock has gained 300 ms in a long rest corrects that with its first reply. Its sequence numbers
+    /// never fall, so they hardly rise for these 300 ms.
     fn token_if_repeated(&self, client: &impl AttemptView, now: Moment) -> Option<FencingToken> {
         let mut clock = client.token_clock();
         let next = TokenClock::token(clock.number(now), Some(clock.floor()));
@@ -1160,6 +1142,34 @@ impl Round {
             granted,
         }
     }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    /// Fewer than a quorum of the nodes that vote have replied.
+    Counting,
+    /// A minority of slow nodes decides the result. The round keeps its values for a short time, and is then undone.
+    Keeping,
+    /// It waits for these slow nodes until its `end`.
+    Listening,
+    /// It was refused while other nodes have failed, and waits until a quorum has answered.
+    Outvoted,
+    /// It was refused, but a missing reply still matters.
+    Refused,
+    Decided(Result<Won, Failure>),
+}
+
+/// Why a round is undone.
+#[derive(Clone, Copy)]
+enum Undoing {
+    /// It can't win, or must not.
+    Lost,
+    /// The next round has asked for its permits, and has replaced its value.
+    Replaced,
+    /// It is the last one of an attempt that has failed at this time.
+    Failed(Moment),
+    /// Its caller has gone away at this time.
+    Cancelled(Moment),
 }
 
 /// Whether the nodes that were asked first can still decide the round, now that `node` has replied.
@@ -1208,10 +1218,9 @@ fn result_so_far(
     counted.or(too_low.or(ask_all).map(Err)).filter(|_| votes.knows_whether_accepted())
 }
 
-//~ A round that a quorum has granted. It lasts until all nodes have replied, and the caller has taken the lock or not.
-//~
-//~ Invariant: no copy is planned before the caller has taken the lock, since no undo would delete it.
-
+/// A round that a quorum has granted. It lasts until all nodes have replied, and the caller has taken the lock or not.
+///
+/// Invariant: no copy is planned before the caller has taken the lock, since no undo would delete it.
 #[derive(Clone, Debug)]
 struct Winner {
     id: RoundId,
@@ -1275,8 +1284,8 @@ impl Winner {
         self.handle_vote(client, node, self.confirmed.judge(vote, details), effects);
     }
 
-    /// A node that has granted the lock keeps it. Another one that may have taken it gets an undo: if the token was too low
-    /// there, another client may have released the lock since. It gets a copy later.
+    /// A node that has granted the lock keeps it. Another one that may have taken it gets an undo: if the token was too
+    /// low there, another client may have released the lock since. It gets a copy later.
     fn handle_vote(
         &mut self,
         client: &impl AttemptView,
@@ -1323,17 +1332,16 @@ impl Winner {
     }
 }
 
-//~ FIFO: chooses a request's ticket for the lock's queue on the nodes.
-//~
-//~ A ticket is proposed with a round of an attempt. Once a quorum of nodes has accepted it, the request keeps it until
-//~ it has the lock or gives up. Before that, each round proposes a higher one.
-
 /// A ticket is at most this far ahead of the token clock, in microseconds.
 const MOST_AHEAD: u64 = 1_000_000;
 
 /// Waiters that have seen the same highest ticket choose among this many above it.
 const SPREAD: u64 = 64;
 
+/// Chooses a request's ticket for the lock's queue on the nodes, with FIFO.
+///
+/// A ticket is proposed with a round of an attempt. Once a quorum of nodes has accepted it, the request keeps it until
+/// it has the lock or gives up. Before that, each round proposes a higher one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TicketState {
     /// When the request first asked for it.
@@ -1344,12 +1352,12 @@ pub(crate) struct TicketState {
 }
 
 impl TicketState {
-    /// The ticket for the next round: the accepted one, or one that is higher than the last. A node's floor for tokens also
-    /// applies to tickets.
+    /// The ticket for the next round: the accepted one, or one that is higher than the last. A node's floor for tokens
+    /// also applies to tickets.
     ///
-    /// Suppose that the nodes are 20 ms away, and near waiters take a ticket every 5 ms. A reading of the token clock is then
-    /// always too low when it arrives. So a ticket is ahead of that clock by as long as its earlier rounds have taken.
-    /// `present` is the reading, which the client draws only until a ticket is accepted.
+    /// Suppose that the nodes are 20 ms away, and near waiters take a ticket every 5 ms. A reading of the token clock
+    /// is then always too low when it arrives. So a ticket is ahead of that clock by as long as its earlier rounds have
+    /// taken. `present` is the reading, which the client draws only until a ticket is accepted.
     fn propose(&mut self, present: Option<u64>, floor: Option<FencingToken>, now: Moment) -> Turn {
         if let Some(present) = present {
             let took = micros(now.saturating_since(self.asked)).min(MOST_AHEAD);
@@ -1368,8 +1376,8 @@ impl TicketState {
         (0..nodes).filter_map(|node| votes.replies().number_of(node)).max()
     }
 
-    /// Records whether a quorum accepted the ticket with this round. Returns whether a higher ticket has prevented that.
-    /// In that case, the client must just have drawn a number of its token clock.
+    /// Records whether a quorum accepted the ticket with this round. Returns whether a higher ticket has prevented
+    /// that. In that case, the client must just have drawn a number of its token clock.
     fn record(&mut self, client: &impl AttemptView, votes: &VoteCount) -> bool {
         self.turn.accepted |= votes.accepted() >= majority(client.nodes());
         let Some(highest) = self.higher_ticket(client.nodes(), votes) else { return false };

@@ -1,4 +1,7 @@
-//! Decisions about a lock that is held: its extension and its release, and when they are due.
+//! Decisions about a lock that is held: its extension, its release, and the receipt with which it is reclaimed.
+//!
+//! [`extend`] and [`release`] are [machines](crate::protocol::machine). They read their client through [`HolderView`],
+//! and ask it to perform each [`Effect`]. `client/hold.rs` implements both.
 
 pub(crate) mod extend;
 pub(crate) mod receipt;
@@ -16,9 +19,6 @@ use crate::protocol::healing::{Confirmation, Missed, SuspectedLeftover, Suspicio
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::vote::Vote;
 use crate::time::{Moment, WallTime};
-
-//~ What the [machines](crate::protocol::machine) of an extension and a release read of their client, and the effects
-//~ that they ask it to perform. `client/hold.rs` implements both.
 
 /// Asks the client for a new sequence number of its token clock, as the input of a round.
 #[derive(Clone, Copy, Debug)]

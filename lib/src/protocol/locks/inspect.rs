@@ -1,4 +1,7 @@
-//! Decides what operators see of a lock, from the answers of the nodes.
+//! Decides what operators see of a lock and what a release by force deletes, from the answers of the nodes.
+//!
+//! [`Ending`] plans a release by force. [`LockState`] and [`ShareHolder`] are the results of an inspection. For lists
+//! and revocations, [`owners`] finds the holders in what was [`Seen`] on each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,11 +15,9 @@ use crate::protocol::stored::{Entry, NextOwner, StoredOwner};
 use crate::protocol::vote::{Blocker, Vote, majority};
 use crate::time::micros;
 
-//~ Decides which values a release by force deletes.
-//~
-//~ Invariant: it deletes only acquisitions that its first reading has shown, and never the next holder's.
-
 /// What a release by force ends under one key.
+///
+/// Invariant: the release deletes only acquisitions that its first reading has shown, and never the next holder's.
 #[derive(Debug)]
 pub(crate) struct Ending {
     /// The owners of the first reading. A job stays the same owner when it finishes.
@@ -27,20 +28,6 @@ pub(crate) struct Ending {
     pub(crate) number: u64,
     /// A higher sequence number is from a wrong clock, or stands for another Redlock client. No node may record it.
     most: u64,
-}
-
-/// One release on all nodes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Target {
-    /// The owner, or else a whole value, which deletes only that.
-    pub(crate) owner: String,
-    pub(crate) up_to: u64,
-    /// Whether the owner may have entries of a shared lock.
-    pub(crate) may_share: bool,
-}
-
-fn job(owner: &str) -> &[u8] {
-    StoredOwner::job(owner.as_bytes())
 }
 
 impl Ending {
@@ -103,12 +90,26 @@ impl Ending {
     }
 }
 
-//~ The state of a lock, from the responses of the nodes to an inspection.
-//~
-//~ Invariant: a lock counts as free only if no owner can have it on a quorum of nodes, also if all missing nodes
-//~ have it.
+/// One release on all nodes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Target {
+    /// The owner, or else a whole value, which deletes only that.
+    pub(crate) owner: String,
+    pub(crate) up_to: u64,
+    /// Whether the owner may have entries of a shared lock.
+    pub(crate) may_share: bool,
+}
+
+fn job(owner: &str) -> &[u8] {
+    StoredOwner::job(owner.as_bytes())
+}
 
 /// The state of a lock on all nodes.
+///
+/// It follows from the responses of the nodes to an inspection.
+///
+/// Invariant: a lock counts as free only if no owner can have it on a quorum of nodes, also if all missing nodes
+/// have it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LockState {
     /// No quorum of nodes has the lock.
@@ -159,8 +160,6 @@ impl LockState {
     }
 }
 
-//~ The holders of a shared lock, from the entries that the nodes have.
-
 /// An owner whose entry is on a quorum of nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShareHolder {
@@ -194,10 +193,10 @@ pub(crate) fn holders<'a>(
     holders
 }
 
-//~ Decides who holds a lock, from what the nodes have, for lists and revocations.
-//~
-//~ Invariant: an owner is left out only if it can't have the lock on a quorum, also if all nodes that were not read
-//~ have it.
+// The following items decide who holds a lock, from what the nodes have, for lists and revocations.
+//
+// Invariant: an owner is left out only if it can't have the lock on a quorum, also if all nodes that were not read
+// have it.
 
 /// Identifies one acquisition of a lock, for [`Redlock::revoke`](crate::Redlock::revoke). It is no secret, and no
 /// fencing token. Its text can be parsed again.
@@ -223,8 +222,8 @@ pub enum ListedKind {
     Permits,
     /// By a job that has ended. The lock stays for its [`min_hold`](crate::AcquireOptions::min_hold).
     Finished,
-    /// By nobody, but [placeholders](crate::operator::Leftover::is_placeholder) block it. One holder without an acquisition stands
-    /// for them.
+    /// By nobody, but [placeholders](crate::operator::Leftover::is_placeholder) block it. One holder without an
+    /// acquisition stands for them.
     Placeholder,
     /// By nobody, but nodes have [leftovers](crate::operator::Leftover). Only
     /// [`list_with_leftovers`](crate::Redlock::list_with_leftovers) shows this kind.

@@ -1,10 +1,14 @@
-//! Scheduled jobs: the times that follow from a period, the outcomes of a run, and when a machine may repeat one.
+//! Scheduled jobs: the times that follow from a period, when a machine may repeat a run, and the record of the last
+//! run.
 //!
-//! A job is a plain lock. Without retries, it has a minimum hold of half its period. With retries, it gets that minimum only
-//! after a success, and each run also takes a *try*: one of `1 + retries` further locks, which nobody releases. They all end
-//! half a period after the first run began.
+//! A job is a plain lock. Without retries, it has a minimum hold of half its period. With retries, it gets that minimum
+//! only after a success, and each run also takes a *try*: one of `1 + retries` further locks, which nobody releases.
+//! They all end half a period after the first run began.
 //!
-//! Invariant: only locks decide whether a run begins. The [record](self) of the last run never does.
+//! [`Schedule`] has the times, and [`RunOutcome`] says how a run has ended. Nodes store a [`Record`], which users see
+//! as a [`LastRun`].
+//!
+//! Invariant: only locks decide whether a run begins. The [record](Record) of the last run never does.
 
 use std::time::Duration;
 
@@ -36,25 +40,6 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 pub struct Schedule {
     pub(crate) period: Duration,
     pub(crate) retries: u32,
-}
-
-/// What a machine does after a refusal, if the run that is in its way may still need a retry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AskAgain {
-    /// The time until its next request.
-    pub after: Duration,
-    /// Whether that request may only repeat a run. Then it can't begin another period, however late it arrives.
-    pub is_standby: bool,
-}
-
-/// The lock of a job, as a machine that was refused finds it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Occupancy {
-    Free,
-    /// An owner has had it for this time.
-    Running(Duration),
-    /// A run has succeeded, or the lock has no single owner.
-    Closed,
 }
 
 impl Schedule {
@@ -133,6 +118,25 @@ impl Schedule {
     }
 }
 
+/// What a machine does after a refusal, if the run that is in its way may still need a retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AskAgain {
+    /// The time until its next request.
+    pub after: Duration,
+    /// Whether that request may only repeat a run. Then it can't begin another period, however late it arrives.
+    pub is_standby: bool,
+}
+
+/// The lock of a job, as a machine that was refused finds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Occupancy {
+    Free,
+    /// An owner has had it for this time.
+    Running(Duration),
+    /// A run has succeeded, or the lock has no single owner.
+    Closed,
+}
+
 /// The key of a job's try. The first run takes number 0.
 pub(crate) fn try_key(lock: &Resource, retry: u32) -> Result<Resource, InvalidName> {
     Resource::new(lock.companion(&format!("~try{retry}")))
@@ -158,22 +162,6 @@ pub enum RunOutcome {
     Ended,
     /// Its holder has stopped renewing the lock without a word, for example because its machine has died.
     Abandoned,
-}
-
-/// Why a run was [stopped](RunOutcome::Stopped).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr, strum::EnumString)]
-#[strum(serialize_all = "snake_case")]
-#[non_exhaustive]
-pub enum StopReason {
-    /// Its lock could not be renewed, or was released by force.
-    Lost,
-    /// An operator has revoked its lock.
-    Revoked,
-    /// It has reached its maximum hold.
-    HeldTooLong,
-    /// Its caller has given it up, for example by dropping its future.
-    #[default]
-    Cancelled,
 }
 
 impl RunOutcome {
@@ -207,24 +195,28 @@ impl RunOutcome {
     }
 }
 
+/// Why a run was [stopped](RunOutcome::Stopped).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr, strum::EnumString)]
+#[strum(serialize_all = "snake_case")]
+#[non_exhaustive]
+pub enum StopReason {
+    /// Its lock could not be renewed, or was released by force.
+    Lost,
+    /// An operator has revoked its lock.
+    Revoked,
+    /// It has reached its maximum hold.
+    HeldTooLong,
+    /// Its caller has given it up, for example by dropping its future.
+    #[default]
+    Cancelled,
+}
+
 impl StopReason {
     /// The name in the HTTP API, such as `held_too_long`.
     pub fn name(self) -> &'static str {
         self.into()
     }
 }
-
-//~ The record of a job's last run.
-//~
-//~ It is stored like a lock, under a key beside that of its job. So it expires, and rebuilds and moves copy it, also those
-//~ of earlier releases. The sequence number of its entry is its *version*, and `acquired_at` is the start of the run. In
-//~ place of an owner, it has these words:
-//~
-//~ ```text
-//~ run DIGEST OUTCOME DETAIL PERIOD LEASE RETRY ENDED SUCCEEDED NOTE
-//~ ```
-//~
-//~ Invariants: a record has no owner id, only a digest of it. A node replaces it only by one of a later version.
 
 /// The last run of a [job](crate::Job). Its times are those of the nodes' clocks.
 ///
@@ -257,12 +249,17 @@ pub(crate) fn key(lock: &Resource) -> Result<Resource, InvalidName> {
     Resource::new(lock.companion("~run"))
 }
 
-/// A digest that identifies the holder of a run without showing its owner id.
-fn digest(lock: &Resource, owner: &str) -> String {
-    String::from_utf8_lossy(&stored::hash(lock, owner)[..16]).into_owned()
-}
-
 /// The stored record of a run. Its times are readings of the token clock.
+///
+/// It is stored like a lock, under a key beside that of its job. So it expires, and rebuilds and moves copy it, also
+/// those of earlier releases. The sequence number of its entry is its *version*, and `acquired_at` is the start of the
+/// run. In place of an owner, it has these words:
+///
+/// ```text
+/// run DIGEST OUTCOME DETAIL PERIOD LEASE RETRY ENDED SUCCEEDED NOTE
+/// ```
+///
+/// Invariants: a record has no owner id, only a digest of it. A node replaces it only by one of a later version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     version: u64,
@@ -276,17 +273,6 @@ pub(crate) struct Record {
     ended: Option<u64>,
     succeeded: Option<u64>,
     note: Option<String>,
-}
-
-/// A run that has got its lock.
-#[derive(Clone, Copy)]
-pub(crate) struct Start<'a> {
-    pub(crate) lock: &'a Resource,
-    pub(crate) owner: &'a OwnerId,
-    pub(crate) job: Schedule,
-    pub(crate) lease: Duration,
-    pub(crate) retry: u32,
-    pub(crate) at: u64,
 }
 
 impl Record {
@@ -389,8 +375,8 @@ impl Record {
         })
     }
 
-    /// The run as others see it `now`. Each node must have shown the record and the `lock` in one step: a holder takes the
-    /// lock before it records the start, and records the end before it releases the lock.
+    /// The run as others see it `now`. Each node must have shown the record and the `lock` in one step: a holder takes
+    /// the lock before it records the start, and records the end before it releases the lock.
     pub(crate) fn shown(self, lock: &Resource, seen: &[&Seen], now: u64) -> LastRun {
         let age = |time: u64| Duration::from_micros(now.saturating_sub(time));
         let is_renewed = |value: &SeenHolder| {
@@ -419,6 +405,22 @@ impl Record {
             note: self.note,
         }
     }
+}
+
+/// A run that has got its lock.
+#[derive(Clone, Copy)]
+pub(crate) struct Start<'a> {
+    pub(crate) lock: &'a Resource,
+    pub(crate) owner: &'a OwnerId,
+    pub(crate) job: Schedule,
+    pub(crate) lease: Duration,
+    pub(crate) retry: u32,
+    pub(crate) at: u64,
+}
+
+/// A digest that identifies the holder of a run without showing its owner id.
+fn digest(lock: &Resource, owner: &str) -> String {
+    String::from_utf8_lossy(&stored::hash(lock, owner)[..16]).into_owned()
 }
 
 #[cfg(test)]

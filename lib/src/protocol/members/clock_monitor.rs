@@ -1,4 +1,4 @@
-//! Compares the nodes' clocks, and decides how to update their markers.
+//! Finds clocks that have jumped, among several nodes or on a single server, and decides how to update the markers.
 //!
 //! Every client samples all clocks every few seconds. The baselines are in the markers, so that all clients
 //! use the same ones. If a quorum of clocks agrees, a clock that can't be part of any quorum has *jumped*. The
@@ -8,6 +8,9 @@
 //! A node that has lost its baseline gets a new one before its rebuild or its wait begins, since
 //! the clock may jump in between. A baseline that is five minutes old counts only with others like
 //! it, since it would also agree with a clock that has jumped.
+//!
+//! [`ClockMonitor`] does all this for several nodes. [`ClockWatch`] compares a single server with the client's own
+//! clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,12 +168,6 @@ impl ClockMonitor {
     }
 }
 
-//~ Notices that the clock of the only server has jumped ahead, by a comparison with the client's own clock.
-//~
-//~ Leases then end early, and no other node can outvote the server. So the client takes no new lock until those leases
-//~ are over. It writes nothing to the marker: a pause of its own virtual machine looks the same, and must not stop the
-//~ other clients.
-
 /// Smaller steps can't be told from noise.
 const SMALLEST_JUMP: Duration = Duration::from_millis(100);
 
@@ -187,23 +184,13 @@ pub(crate) struct ClockReading<'a> {
     pub(crate) received: Moment,
 }
 
-/// The earlier reading that gives the lowest bound for the server's clock.
-#[derive(Debug)]
-struct Bound {
-    run_id: Arc<str>,
-    time: WallTime,
-    sent: Moment,
-}
-
-impl Bound {
-    /// The latest time that the server's clock can show at this moment without a jump.
-    fn at(&self, moment: Moment) -> WallTime {
-        let passed = moment.saturating_since(self.sent);
-        self.time.plus(passed + Drift::default().of(passed))
-    }
-}
-
 /// The memory of one client, for one node.
+///
+/// It notices that the clock of the only server has jumped ahead, by a comparison with the client's own clock.
+///
+/// Leases then end early, and no other node can outvote the server. So the client takes no new lock until those leases
+/// are over. It writes nothing to the marker: a pause of its own virtual machine looks the same, and must not stop the
+/// other clients.
 #[derive(Debug, Default)]
 pub(crate) struct ClockWatch {
     bound: Option<Bound>,
@@ -246,6 +233,22 @@ impl ClockWatch {
     /// For how long the client counts no reclaims.
     pub(crate) fn reclaims_in(&self, now: Moment) -> Option<Duration> {
         (now < self.reclaims_from).then(|| self.reclaims_from.saturating_since(now))
+    }
+}
+
+/// The earlier reading that gives the lowest bound for the server's clock.
+#[derive(Debug)]
+struct Bound {
+    run_id: Arc<str>,
+    time: WallTime,
+    sent: Moment,
+}
+
+impl Bound {
+    /// The latest time that the server's clock can show at this moment without a jump.
+    fn at(&self, moment: Moment) -> WallTime {
+        let passed = moment.saturating_since(self.sent);
+        self.time.plus(passed + Drift::default().of(passed))
     }
 }
 

@@ -1,6 +1,6 @@
-//! The hash slots that are the nodes in a Redis Cluster.
+//! The hash slots that are the nodes in a Redis Cluster ([`Layout`]), and the group that has each lock ([`group_of`]).
 //!
-//! `cluster init` chooses them once. Redis may move them to other servers later, which costs a rebuild each.
+//! `cluster init` chooses the slots once. Redis may move them to other servers later, which costs a rebuild each.
 //!
 //! Invariant: a layout never changes. Only availability depends on where its slots are.
 
@@ -53,22 +53,6 @@ impl Tag {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     groups: Vec<Vec<Tag>>,
-}
-
-/// The number of groups, and of nodes in each. `None` stands for the default.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shape {
-    pub(crate) groups: Option<usize>,
-    pub(crate) size: Option<usize>,
-}
-
-/// A slot that should move to another primary.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct PlannedMove {
-    pub(crate) group: usize,
-    pub(crate) slot: u16,
-    pub(crate) from: usize,
-    pub(crate) to: usize,
 }
 
 impl Layout {
@@ -173,13 +157,27 @@ impl fmt::Display for Layout {
     }
 }
 
-//~ Selects the group of nodes that has a lock.
-//~
-//~ A Redis Cluster has several groups, and each is a quorum of its own. All other deployments have one.
-//~
-//~ Invariant: the function never changes, since all clients must agree. Keys that accompany a lock have its group.
+/// The number of groups, and of nodes in each. `None` stands for the default.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shape {
+    pub(crate) groups: Option<usize>,
+    pub(crate) size: Option<usize>,
+}
+
+/// A slot that should move to another primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PlannedMove {
+    pub(crate) group: usize,
+    pub(crate) slot: u16,
+    pub(crate) from: usize,
+    pub(crate) to: usize,
+}
 
 /// The index of the group that has this key: its CRC-16/XMODEM, modulo the number of groups.
+///
+/// A Redis Cluster has several groups, and each is a quorum of its own. All other deployments have one.
+///
+/// Invariant: the function never changes, since all clients must agree. Keys that accompany a lock have its group.
 pub(crate) fn group_of(key: &Resource, groups: usize) -> usize {
     if groups <= 1 {
         return 0;

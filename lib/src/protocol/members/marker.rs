@@ -1,8 +1,11 @@
 //! The marker: a key on each node that records the node's cluster, and from when on the node's votes count.
 //!
-//! Invariant: a node that may have forgotten locks and tokens, or let leases expire early, does not vote
-//! until the maximum lease has passed, or until it is rebuilt ([`stored`]). New nodes get a *prepared* marker first. Otherwise, if several clients
-//! initialise the nodes at once, a node that has voted and lost its data could vote again at once.
+//! [`Marker`] has what all markers share. [`StoredMarker`] adds the [`Recovery`] of an active node, and [`Marked`] the
+//! clock of the node. [`change`] has the changes that clients make.
+//!
+//! Invariant: a node that may have forgotten locks and tokens, or let leases expire early, does not vote until the
+//! maximum lease has passed, or until it is rebuilt ([`Recovery`]). New nodes get a *prepared* marker first. Otherwise,
+//! if several clients initialise the nodes at once, a node that has voted and lost its data could vote again at once.
 //! `docs/internals/nodes.md` has the reasons for each rule.
 //!
 //! A node does not vote, or its vote does not count, for one of these reasons. [`not_voting`] decides the
@@ -13,7 +16,8 @@
 //! - **Lost data**: the marker is missing ([`NotVoting::Unmarked`]). Clients guard the node.
 //! - **Restarted**: another run of the server wrote the marker ([`NotVoting::Restarted`]). Clients guard the
 //!   node. But if the server writes everything to disk before it answers, it votes at once.
-//! - **Clock set back**: its clock is further behind the marker's times than is normal ([`NotVoting::SteppedBack`]). Clients guard the node.
+//! - **Clock set back**: its clock is further behind the marker's times than is normal ([`NotVoting::SteppedBack`]).
+//!   Clients guard the node.
 //! - **Guarded**: the maximum lease has not passed yet ([`NotVoting::Guarded`]). [`Cause`] is the reason for
 //!   the guard.
 //! - **Clock jumped or unknown**: its clock disagrees with those of the other nodes, or its baseline is missing
@@ -46,6 +50,31 @@ use crate::protocol::members::generation::{Generations, time_of};
 use crate::protocol::members::settings::{ClusterSettings, TOKEN_LEAD, discovery_time};
 use crate::protocol::token::FencingToken;
 use crate::time::{WallTime, millis_ceil};
+
+/// The highest token of each lock is kept for this long.
+pub(crate) const KEEP_TOKENS: Duration = Duration::from_hours(1);
+/// Clients raise a marker's highest time this far above the node's clock.
+pub const HEADROOM: Duration = Duration::from_secs(10);
+/// They raise it when it is less than this far above the node's clock.
+const ENOUGH_HEADROOM: Duration = HEADROOM.saturating_sub(Duration::from_millis(2_500));
+/// The tolerance for clocks that seem to have stepped back. A clock has stepped back if it is behind the
+/// highest time by more than [`HEADROOM`] and this. The same holds if a guard has more than the maximum lease
+/// and this left, since guards are set to end a little later than needed.
+const CLOCK_BEHIND: Duration = Duration::from_secs(2);
+
+/// The shortest maximum lease a cluster can have.
+pub const MIN_MAX_LEASE: Duration = Duration::from_millis(100);
+/// The maximum lease that a client assumes while it does not know the cluster's.
+pub const MAX_MAX_LEASE: Duration = Duration::from_hours(12);
+/// The maximum lease of a new cluster, if none is given.
+pub const DEFAULT_MAX_LEASE: Duration = Duration::from_mins(5);
+/// The position of a server that does not know which node it is.
+pub(crate) const NO_POSITION: usize = usize::MAX;
+/// When reclaims count from, if a server that voted has evicted keys. The marker has zero for a wait without reclaims.
+const AT_ONCE: WallTime = WallTime::from_micros(1);
+/// A pause remembers the stopped servers of the last one if it begins within this time. An idle client may miss one of
+/// several quick failovers.
+const STOPPED_FOR: Duration = Duration::from_mins(10);
 
 /// The properties of a cluster, on which all its nodes and clients agree.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +111,38 @@ pub struct Marker {
     pub cause: Option<Cause>,
 }
 
+impl Marker {
+    /// Whether the node has fenced `token`, if that was higher than all before it. `time` is the node's clock
+    /// before the command. The marker must have been read after the command.
+    pub fn fences(&self, time: WallTime, token: FencingToken) -> bool {
+        self.fences_within(time, token, self.cluster.max_lease)
+    }
+
+    /// Like [`Marker::fences`], if tokens may be ahead of the node's clock by `lead`.
+    fn fences_within(&self, time: WallTime, token: FencingToken, lead: Duration) -> bool {
+        let number = WallTime::from_micros(token.as_u64());
+        self.floor_base < token
+            && self.highest_time < number.plus(KEEP_TOKENS)
+            && number <= time.plus(lead)
+    }
+
+    /// Tokens up to this one can't count any more, so they may be deleted.
+    pub(crate) fn oldest_token(&self) -> FencingToken {
+        FencingToken::new(self.highest_time.minus(KEEP_TOKENS).as_micros())
+    }
+
+    /// Whether the highest time should be raised soon.
+    fn needs_raise(&self, now: WallTime) -> bool {
+        self.nonce.is_none() && self.highest_time < now.plus(ENOUGH_HEADROOM)
+    }
+}
+
+impl fmt::Display for Marker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write(f, PREPARED, self)
+    }
+}
+
 /// Why a node was guarded, so that it does not vote for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Cause {
@@ -106,24 +167,6 @@ fn seconds(micros: i64) -> String {
     let sign = if micros < 0 { '-' } else { '+' };
     format!("{sign}{:.3} s", Duration::from_micros(micros.unsigned_abs()).as_secs_f64())
 }
-
-/// The highest token of each lock is kept for this long.
-pub(crate) const KEEP_TOKENS: Duration = Duration::from_hours(1);
-/// Clients raise a marker's highest time this far above the node's clock.
-pub const HEADROOM: Duration = Duration::from_secs(10);
-/// They raise it when it is less than this far above the node's clock.
-const ENOUGH_HEADROOM: Duration = HEADROOM.saturating_sub(Duration::from_millis(2_500));
-/// The tolerance for clocks that seem to have stepped back. A clock has stepped back if it is behind the
-/// highest time by more than [`HEADROOM`] and this. The same holds if a guard has more than the maximum lease
-/// and this left, since guards are set to end a little later than needed.
-const CLOCK_BEHIND: Duration = Duration::from_secs(2);
-
-/// The shortest maximum lease a cluster can have.
-pub const MIN_MAX_LEASE: Duration = Duration::from_millis(100);
-/// The maximum lease that a client assumes while it does not know the cluster's.
-pub const MAX_MAX_LEASE: Duration = Duration::from_hours(12);
-/// The maximum lease of a new cluster, if none is given.
-pub const DEFAULT_MAX_LEASE: Duration = Duration::from_mins(5);
 
 /// Why a node does not vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,46 +215,14 @@ pub(crate) fn not_voting(
     (!left.is_zero()).then_some(NotVoting::Guarded(left))
 }
 
-impl Marker {
-    /// Whether the node has fenced `token`, if that was higher than all before it. `time` is the node's clock
-    /// before the command. The marker must have been read after the command.
-    pub fn fences(&self, time: WallTime, token: FencingToken) -> bool {
-        self.fences_within(time, token, self.cluster.max_lease)
-    }
-
-    /// Like [`Marker::fences`], if tokens may be ahead of the node's clock by `lead`.
-    fn fences_within(&self, time: WallTime, token: FencingToken, lead: Duration) -> bool {
-        let number = WallTime::from_micros(token.as_u64());
-        self.floor_base < token
-            && self.highest_time < number.plus(KEEP_TOKENS)
-            && number <= time.plus(lead)
-    }
-
-    /// Tokens up to this one can't count any more, so they may be deleted.
-    pub(crate) fn oldest_token(&self) -> FencingToken {
-        FencingToken::new(self.highest_time.minus(KEEP_TOKENS).as_micros())
-    }
-
-    /// Whether the highest time should be raised soon.
-    fn needs_raise(&self, now: WallTime) -> bool {
-        self.nonce.is_none() && self.highest_time < now.plus(ENOUGH_HEADROOM)
-    }
-}
-
-//~ The text of a marker, which is the value of `everlock~marker`: words separated by spaces.
-//~
-//~ A prepared marker has only these words. An active one has more, see `THIS.rs`.
+// The text of a marker is the value of `everlock~marker`. It has words that are separated by spaces.
+//
+// A prepared marker has only the words of `write`. An active one has more, which `StoredMarker` writes.
 
 /// The first word of a prepared marker. Clients of 0.10.0 initialise nodes with the same one.
 const PREPARED: &str = "2";
 /// Stands for a missing value.
 const NONE: &str = "-";
-
-impl fmt::Display for Marker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, PREPARED, self)
-    }
-}
 
 /// Writes the words that all markers have.
 fn write(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) -> fmt::Result {
@@ -287,13 +298,6 @@ fn read_baseline(word: &str) -> Option<Baseline> {
     })
 }
 
-//~ A marker as a node stores it.
-//~
-//~ An active marker has a [`Recovery`]. After a loss of data, the node passes through the [`Phase`]s, and a rebuild ends
-//~ its wait early.
-//~
-//~ Invariant: a server that may have lost data votes only with a new generation, after that was announced.
-
 /// One run of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerRun {
@@ -312,6 +316,12 @@ impl ServerRun {
     }
 }
 
+/// A marker as a node stores it.
+///
+/// An active marker has a [`Recovery`]. After a loss of data, the node passes through the [`Phase`]s, and a rebuild
+/// ends its wait early.
+///
+/// Invariant: a server that may have lost data votes only with a new generation, after that was announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredMarker {
     /// Its `voting_from` is zero, and its maximum lease is the first one of the cluster.
@@ -320,147 +330,7 @@ pub(crate) struct StoredMarker {
     pub(crate) recovery: Option<Recovery>,
 }
 
-/// The part of a marker that an active node has.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Recovery {
-    /// The position is [`NO_POSITION`] if the server had no marker.
-    pub(crate) generations: Arc<Generations>,
-    pub(crate) phase: Phase,
-    pub(crate) settings: ClusterSettings,
-    /// The last promotion of the server that clients have noticed.
-    pub(crate) promotion: Option<Arc<str>>,
-    pub(crate) evictions: EvictionRecord,
-    /// From then on until the end of the wait, reclaims count. `None` unless the wait has begun with reclaims.
-    pub(crate) reclaims_from: Option<WallTime>,
-    /// The doubts and the evidence of the last pause that has begun in format 5.
-    pub(crate) pause: Option<PauseRecord>,
-}
-
-/// The position of a server that does not know which node it is.
-pub(crate) const NO_POSITION: usize = usize::MAX;
-/// When reclaims count from, if a server that voted has evicted keys. The marker has zero for a wait without reclaims.
-const AT_ONCE: WallTime = WallTime::from_micros(1);
-
-/// A pause remembers the stopped servers of the last one if it begins within this time. An idle client may miss one of
-/// several quick failovers.
-const STOPPED_FOR: Duration = Duration::from_mins(10);
-
-/// The steps from a loss of data to the next vote.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// The server needs a new generation.
-    Lost,
-    /// It has one, which must be announced.
-    Numbered,
-    /// It votes from this time on. Until then, a client may rebuild it.
-    VotesFrom { time: WallTime, claim: Option<Claim> },
-}
-
-/// A client's rebuild of a node. Other clients leave it alone until the claim expires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
-    /// A random number.
-    pub(crate) id: u64,
-    pub(crate) until: WallTime,
-    /// The number of locks that were copied so far.
-    pub(crate) copied: u64,
-}
-
-impl Recovery {
-    /// The state of a node that has lost nothing.
-    pub(crate) fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
-        let mut evictions = EvictionRecord::default();
-        evictions.begin(run.statistics);
-        Self {
-            generations: Arc::new(Generations::first(position, settings.addresses.len())),
-            phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
-            settings,
-            promotion: run.promotion.clone(),
-            evictions,
-            reclaims_from: None,
-            pause: None,
-        }
-    }
-
-    /// Records a loss of data.
-    pub(crate) fn lose(&mut self, run: &ServerRun, now: WallTime) {
-        // A restart must not hide the promotion that the node still waits for.
-        let is_waiting = !self.wait_left(now).is_zero();
-        let awaited = self.promotion.take().filter(|_| is_waiting);
-        (self.phase, self.reclaims_from) = (Phase::Lost, None);
-        self.promotion = run.promotion.clone().or(awaited);
-        self.evictions.begin(run.statistics);
-        match &mut self.pause {
-            Some(record) if is_waiting => record.inherited = None,
-            // The evidence of an earlier pause says nothing about this one.
-            Some(record) => *record = PauseRecord::new(self.settings.protected_until, None, None),
-            None => {}
-        }
-    }
-
-    /// Begins the record of a pause, on a server that had this marker of another one, or none.
-    fn begin_record(&mut self, before: Option<&StoredMarker>, now: WallTime) {
-        let voting = before.and_then(|it| Some((&it.marker.run_id, it.recovery.as_ref()?)));
-        let voting = voting.filter(|(_, it)| it.wait_left(now).is_zero());
-        let inherited = voting
-            .map(|(run, it)| (ServerId::new(run, it.promotion.as_deref()), it.generations.own));
-        let recent = voting.filter(|(_, it)| now < time_of(it.generations.own).plus(STOPPED_FOR));
-        let last = recent.and_then(|(_, it)| it.pause.as_ref());
-        self.pause = Some(PauseRecord::new(self.settings.protected_until, inherited, last));
-    }
-
-    /// Takes newer settings.
-    fn adopt(&mut self, mut settings: ClusterSettings, now: WallTime) {
-        self.reclaims_from = self.reclaims_from.filter(|_| settings.has_reclaims());
-        if settings.has_reclaims() && !self.settings.has_reclaims() {
-            settings = settings.succeeding(&self.settings, now);
-        }
-        if let Some(record) = &mut self.pause {
-            record.earlier = record.earlier.max(settings.protected_until);
-            // Evidence about another server may have lowered it in these settings.
-            settings.protected_until = settings.protected_until.max(self.settings.protected_until);
-        }
-        settings.records_pauses |= self.settings.records_pauses && settings.has_reclaims();
-        self.settings = settings;
-    }
-
-    fn learn(&mut self, known: &[u64]) {
-        for (own, other) in Arc::make_mut(&mut self.generations).known.iter_mut().zip(known) {
-            *own = (*own).max(*other);
-        }
-    }
-
-    fn is_claimed(&self, id: u64, now: WallTime) -> bool {
-        self.claim(now).is_some_and(|claim| claim.id == id)
-    }
-
-    /// The time until the node votes without a rebuild.
-    pub(crate) fn wait_left(&self, now: WallTime) -> Duration {
-        match self.phase {
-            Phase::VotesFrom { time, .. } => time.saturating_since(now),
-            Phase::Lost | Phase::Numbered => self.settings.wait(now),
-        }
-    }
-
-    /// The claim that may write copies at `now`. It may have expired, as long as no other client has noticed that.
-    pub(crate) fn claim(&self, now: WallTime) -> Option<Claim> {
-        match self.phase {
-            Phase::VotesFrom { time, claim } if now < time => claim,
-            _ => None,
-        }
-    }
-
-    /// The generations, unless the server needs a new one.
-    pub(crate) fn numbered(&self) -> Option<&Arc<Generations>> {
-        (self.phase != Phase::Lost).then_some(&self.generations)
-    }
-
-    /// Whether the server was promoted since clients last noticed that.
-    fn is_promoted(&self, run: &ServerRun) -> bool {
-        run.promotion.is_some() && run.promotion != self.promotion
-    }
-}
-
+/// These methods apply the rules of a marker.
 impl StoredMarker {
     /// Whether this is a single node with reclaims that waits. Holders can then reclaim their locks.
     pub(crate) fn is_paused(&self, now: WallTime) -> bool {
@@ -635,84 +505,13 @@ impl From<Marker> for StoredMarker {
     }
 }
 
-/// A node's clock and its marker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Marked {
-    pub(crate) time: WallTime,
-    pub(crate) run: ServerRun,
-    pub(crate) stored: Option<StoredMarker>,
-}
-
-impl Marked {
-    /// Why the node does not vote. `None` if it does.
-    pub(crate) fn not_voting(&self) -> Option<NotVoting> {
-        let Some(stored) = &self.stored else { return Some(NotVoting::Unmarked) };
-        stored.not_voting(&self.run, self.time)
-    }
-
-    pub(crate) fn marker(&self) -> Option<&Marker> {
-        self.stored.as_ref().map(|stored| &stored.marker)
-    }
-
-    pub(crate) fn recovery(&self) -> Option<&Recovery> {
-        self.stored.as_ref()?.recovery.as_ref()
-    }
-
-    /// The server that has answered. It forgets its promotion an hour after its last replica has left.
-    pub(crate) fn server_id(&self) -> ServerId {
-        let own = self.stored.as_ref().filter(|it| *it.marker.run_id == *self.run.id);
-        let recorded = || own?.recovery.as_ref()?.promotion.as_deref();
-        ServerId::new(&self.run.id, self.run.promotion.as_deref().or_else(recorded))
-    }
-
-    /// Whether the server has got all locks from the old primary, and has lost none since.
-    pub(crate) fn is_handed_over(&self) -> bool {
-        self.pause().is_some_and(|it| it.proof() == Some(Proof::Handover))
-            && self.recovery().is_some_and(|it| {
-                matches!(it.phase, Phase::VotesFrom { .. }) && it.reclaims_from.is_none()
-            })
-    }
-
-    pub(crate) fn pause(&self) -> Option<&PauseRecord> {
-        self.recovery()?.pause.as_ref()
-    }
-
-    /// The generations, unless the server needs a new one.
-    pub(crate) fn generations(&self) -> Option<&Generations> {
-        self.stored.as_ref()?.generations().map(|generations| &**generations)
-    }
-
-    /// The cause and the remedy, if the node does not vote because of its statistics.
-    pub(crate) fn eviction_problem(&self) -> Option<&'static str> {
-        let evicted = self.not_voting().and(self.stored.as_ref()?.evicted_keys(&self.run))?;
-        Some(if evicted == 0 { RESET } else { EVICTED })
-    }
-
-    /// Whether the node's clock has a baseline. Without one, its votes don't count.
-    pub(crate) fn has_baseline(&self) -> bool {
-        self.marker().is_some_and(|marker| marker.clock.baseline.is_some())
-    }
-
-    pub(crate) fn to_public(&self) -> MarkerState {
-        let marker = self.stored.as_ref().map(|stored| stored.to_public(&self.run, self.time));
-        MarkerState { time: self.time, run_id: self.run.id.to_string(), marker }
-    }
-}
-
-impl From<MarkerState> for Marked {
-    fn from(state: MarkerState) -> Self {
-        let stored = state.marker.map(StoredMarker::from);
-        Self { time: state.time, run: ServerRun::new(&state.run_id), stored }
-    }
-}
-
-//~ The text of an active marker: the words of `THIS.rs`, and those of [`Recovery`] after them.
-//~
-//~ Scripts read the first six words. The third is the allowed lead of a token in milliseconds, the fifth the time from
-//~ which the node votes, and the sixth the id of the claim.
-//~
-//~ The first word is 3, or 4 with reclaims. Then two more words follow the settings: the end of the old discovery time,
-//~ and the beginning of reclaims. Format 5 has the record of the last pause after these.
+// The text of an active marker has the words that all markers have, and those of `Recovery` after them.
+//
+// Scripts read the first six words. The third is the allowed lead of a token in milliseconds, the fifth the time from
+// which the node votes, and the sixth the id of the claim.
+//
+// The first word is 3, or 4 with reclaims. Then two more words follow the settings: the end of the old discovery time,
+// and the beginning of reclaims. Format 5 has the record of the last pause after these.
 
 /// The word after the generations. An upgrade writes it last, and clients refuse a marker with another one.
 const COMPLETE: &str = "1";
@@ -777,23 +576,7 @@ impl fmt::Display for StoredMarker {
     }
 }
 
-fn joined(numbers: &[impl ToString]) -> String {
-    numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-}
-
-fn numbers<T: FromStr>(word: &str, count: usize) -> Option<Vec<T>> {
-    let numbers: Vec<_> = word.split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?;
-    (numbers.len() == count).then_some(numbers)
-}
-
-fn time(word: &str) -> Option<WallTime> {
-    word.parse().ok().map(WallTime::from_micros)
-}
-
-fn millis(word: &str) -> Option<Duration> {
-    word.parse().ok().map(Duration::from_millis)
-}
-
+/// These methods read the text of a marker.
 impl StoredMarker {
     /// Reads the value of `everlock~marker`. `None` if clients can't use it.
     pub(crate) fn parse(value: &str) -> Option<Self> {
@@ -863,6 +646,226 @@ impl StoredMarker {
         recovery.evictions = word().map_or(Some(recovery.evictions), EvictionRecord::parse)?;
         recovery.settings.old_leases_end = word().and_then(time);
         Some(Self { marker, recovery: Some(recovery) })
+    }
+}
+
+fn joined(numbers: &[impl ToString]) -> String {
+    numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn numbers<T: FromStr>(word: &str, count: usize) -> Option<Vec<T>> {
+    let numbers: Vec<_> = word.split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    (numbers.len() == count).then_some(numbers)
+}
+
+fn time(word: &str) -> Option<WallTime> {
+    word.parse().ok().map(WallTime::from_micros)
+}
+
+fn millis(word: &str) -> Option<Duration> {
+    word.parse().ok().map(Duration::from_millis)
+}
+
+/// The part of a marker that an active node has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Recovery {
+    /// The position is [`NO_POSITION`] if the server had no marker.
+    pub(crate) generations: Arc<Generations>,
+    pub(crate) phase: Phase,
+    pub(crate) settings: ClusterSettings,
+    /// The last promotion of the server that clients have noticed.
+    pub(crate) promotion: Option<Arc<str>>,
+    pub(crate) evictions: EvictionRecord,
+    /// From then on until the end of the wait, reclaims count. `None` unless the wait has begun with reclaims.
+    pub(crate) reclaims_from: Option<WallTime>,
+    /// The doubts and the evidence of the last pause that has begun in format 5.
+    pub(crate) pause: Option<PauseRecord>,
+}
+
+impl Recovery {
+    /// The state of a node that has lost nothing.
+    pub(crate) fn new(position: usize, settings: ClusterSettings, run: &ServerRun) -> Self {
+        let mut evictions = EvictionRecord::default();
+        evictions.begin(run.statistics);
+        Self {
+            generations: Arc::new(Generations::first(position, settings.addresses.len())),
+            phase: Phase::VotesFrom { time: WallTime::default(), claim: None },
+            settings,
+            promotion: run.promotion.clone(),
+            evictions,
+            reclaims_from: None,
+            pause: None,
+        }
+    }
+
+    /// Records a loss of data.
+    pub(crate) fn lose(&mut self, run: &ServerRun, now: WallTime) {
+        // A restart must not hide the promotion that the node still waits for.
+        let is_waiting = !self.wait_left(now).is_zero();
+        let awaited = self.promotion.take().filter(|_| is_waiting);
+        (self.phase, self.reclaims_from) = (Phase::Lost, None);
+        self.promotion = run.promotion.clone().or(awaited);
+        self.evictions.begin(run.statistics);
+        match &mut self.pause {
+            Some(record) if is_waiting => record.inherited = None,
+            // The evidence of an earlier pause says nothing about this one.
+            Some(record) => *record = PauseRecord::new(self.settings.protected_until, None, None),
+            None => {}
+        }
+    }
+
+    /// Begins the record of a pause, on a server that had this marker of another one, or none.
+    fn begin_record(&mut self, before: Option<&StoredMarker>, now: WallTime) {
+        let voting = before.and_then(|it| Some((&it.marker.run_id, it.recovery.as_ref()?)));
+        let voting = voting.filter(|(_, it)| it.wait_left(now).is_zero());
+        let inherited = voting
+            .map(|(run, it)| (ServerId::new(run, it.promotion.as_deref()), it.generations.own));
+        let recent = voting.filter(|(_, it)| now < time_of(it.generations.own).plus(STOPPED_FOR));
+        let last = recent.and_then(|(_, it)| it.pause.as_ref());
+        self.pause = Some(PauseRecord::new(self.settings.protected_until, inherited, last));
+    }
+
+    /// Takes newer settings.
+    fn adopt(&mut self, mut settings: ClusterSettings, now: WallTime) {
+        self.reclaims_from = self.reclaims_from.filter(|_| settings.has_reclaims());
+        if settings.has_reclaims() && !self.settings.has_reclaims() {
+            settings = settings.succeeding(&self.settings, now);
+        }
+        if let Some(record) = &mut self.pause {
+            record.earlier = record.earlier.max(settings.protected_until);
+            // Evidence about another server may have lowered it in these settings.
+            settings.protected_until = settings.protected_until.max(self.settings.protected_until);
+        }
+        settings.records_pauses |= self.settings.records_pauses && settings.has_reclaims();
+        self.settings = settings;
+    }
+
+    fn learn(&mut self, known: &[u64]) {
+        for (own, other) in Arc::make_mut(&mut self.generations).known.iter_mut().zip(known) {
+            *own = (*own).max(*other);
+        }
+    }
+
+    fn is_claimed(&self, id: u64, now: WallTime) -> bool {
+        self.claim(now).is_some_and(|claim| claim.id == id)
+    }
+
+    /// The time until the node votes without a rebuild.
+    pub(crate) fn wait_left(&self, now: WallTime) -> Duration {
+        match self.phase {
+            Phase::VotesFrom { time, .. } => time.saturating_since(now),
+            Phase::Lost | Phase::Numbered => self.settings.wait(now),
+        }
+    }
+
+    /// The claim that may write copies at `now`. It may have expired, as long as no other client has noticed that.
+    pub(crate) fn claim(&self, now: WallTime) -> Option<Claim> {
+        match self.phase {
+            Phase::VotesFrom { time, claim } if now < time => claim,
+            _ => None,
+        }
+    }
+
+    /// The generations, unless the server needs a new one.
+    pub(crate) fn numbered(&self) -> Option<&Arc<Generations>> {
+        (self.phase != Phase::Lost).then_some(&self.generations)
+    }
+
+    /// Whether the server was promoted since clients last noticed that.
+    fn is_promoted(&self, run: &ServerRun) -> bool {
+        run.promotion.is_some() && run.promotion != self.promotion
+    }
+}
+
+/// The steps from a loss of data to the next vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// The server needs a new generation.
+    Lost,
+    /// It has one, which must be announced.
+    Numbered,
+    /// It votes from this time on. Until then, a client may rebuild it.
+    VotesFrom { time: WallTime, claim: Option<Claim> },
+}
+
+/// A client's rebuild of a node. Other clients leave it alone until the claim expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    /// A random number.
+    pub(crate) id: u64,
+    pub(crate) until: WallTime,
+    /// The number of locks that were copied so far.
+    pub(crate) copied: u64,
+}
+
+/// A node's clock and its marker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Marked {
+    pub(crate) time: WallTime,
+    pub(crate) run: ServerRun,
+    pub(crate) stored: Option<StoredMarker>,
+}
+
+impl Marked {
+    /// Why the node does not vote. `None` if it does.
+    pub(crate) fn not_voting(&self) -> Option<NotVoting> {
+        let Some(stored) = &self.stored else { return Some(NotVoting::Unmarked) };
+        stored.not_voting(&self.run, self.time)
+    }
+
+    pub(crate) fn marker(&self) -> Option<&Marker> {
+        self.stored.as_ref().map(|stored| &stored.marker)
+    }
+
+    pub(crate) fn recovery(&self) -> Option<&Recovery> {
+        self.stored.as_ref()?.recovery.as_ref()
+    }
+
+    /// The server that has answered. It forgets its promotion an hour after its last replica has left.
+    pub(crate) fn server_id(&self) -> ServerId {
+        let own = self.stored.as_ref().filter(|it| *it.marker.run_id == *self.run.id);
+        let recorded = || own?.recovery.as_ref()?.promotion.as_deref();
+        ServerId::new(&self.run.id, self.run.promotion.as_deref().or_else(recorded))
+    }
+
+    /// Whether the server has got all locks from the old primary, and has lost none since.
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.pause().is_some_and(|it| it.proof() == Some(Proof::Handover))
+            && self.recovery().is_some_and(|it| {
+                matches!(it.phase, Phase::VotesFrom { .. }) && it.reclaims_from.is_none()
+            })
+    }
+
+    pub(crate) fn pause(&self) -> Option<&PauseRecord> {
+        self.recovery()?.pause.as_ref()
+    }
+
+    /// The generations, unless the server needs a new one.
+    pub(crate) fn generations(&self) -> Option<&Generations> {
+        self.stored.as_ref()?.generations().map(|generations| &**generations)
+    }
+
+    /// The cause and the remedy, if the node does not vote because of its statistics.
+    pub(crate) fn eviction_problem(&self) -> Option<&'static str> {
+        let evicted = self.not_voting().and(self.stored.as_ref()?.evicted_keys(&self.run))?;
+        Some(if evicted == 0 { RESET } else { EVICTED })
+    }
+
+    /// Whether the node's clock has a baseline. Without one, its votes don't count.
+    pub(crate) fn has_baseline(&self) -> bool {
+        self.marker().is_some_and(|marker| marker.clock.baseline.is_some())
+    }
+
+    pub(crate) fn to_public(&self) -> MarkerState {
+        let marker = self.stored.as_ref().map(|stored| stored.to_public(&self.run, self.time));
+        MarkerState { time: self.time, run_id: self.run.id.to_string(), marker }
+    }
+}
+
+impl From<MarkerState> for Marked {
+    fn from(state: MarkerState) -> Self {
+        let stored = state.marker.map(StoredMarker::from);
+        Self { time: state.time, run: ServerRun::new(&state.run_id), stored }
     }
 }
 

@@ -50,7 +50,8 @@ impl Retirement {
         self.nodes.extend(is_retired(problem).then_some(node));
     }
 
-    /// Why a cluster of so many `nodes` must not be used again. A move that has retired only a minority may be given up.
+    /// Why a cluster of so many `nodes` must not be used again. A move that has retired only a minority may be given
+    /// up.
     pub(crate) fn problem(&self, nodes: usize) -> Option<&'static str> {
         if self.is_decided {
             return Some(MOVED);

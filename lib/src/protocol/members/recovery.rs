@@ -3,6 +3,8 @@
 //! Any client takes these steps, in this order: *renew* a server that was replaced and is back, *number* one that
 //! has lost data, *announce* its generation, begin its *wait*, and *rebuild* it from its peers.
 //!
+//! [`Markers`] chooses the step, and [`Servers`] remembers each node's server between two readings.
+//!
 //! Invariant: a generation is chosen only while a quorum of nodes answers, and a rebuild reads a quorum of others.
 
 use std::time::Duration;
@@ -195,23 +197,13 @@ impl<'a> Markers<'a> {
     }
 }
 
-//~ Remembers the server of each node, from one reading of all markers to the next.
-
 /// A client guesses the position of an empty server only after this time, since another client may know it. A wrong
 /// guess takes the vote from a node that was only silent.
 const GUESS_AFTER: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Default)]
-struct NotedServer {
-    position: Option<usize>,
-    /// Its generation, if it voted when it last answered.
-    voting: Option<u64>,
-    is_replaced: bool,
-    /// Since when it has needed a position.
-    lost_since: Option<Moment>,
-}
-
 /// The servers, by node.
+///
+/// A client remembers them from one reading of all markers to the next.
 #[derive(Default)]
 pub(crate) struct Servers {
     all: Vec<NotedServer>,
@@ -259,4 +251,14 @@ impl Servers {
             .filter_map(|server| server.lost_since)
             .any(|since| since + GUESS_AFTER <= now)
     }
+}
+
+#[derive(Clone, Copy, Default)]
+struct NotedServer {
+    position: Option<usize>,
+    /// Its generation, if it voted when it last answered.
+    voting: Option<u64>,
+    is_replaced: bool,
+    /// Since when it has needed a position.
+    lost_since: Option<Moment>,
 }

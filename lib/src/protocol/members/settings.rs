@@ -1,4 +1,7 @@
-//! The settings of a cluster. Each marker has them, and the highest version is valid.
+//! The settings of a cluster, and the times that follow from them.
+//!
+//! Each marker has the [`ClusterSettings`], and the highest version is valid. The rules for a pause that is shorter
+//! than the leases follow them, from [`short_wait`] on.
 //!
 //! Invariant: a lease that was granted under a recovery wait is protected by that wait until it ends, also if the
 //! wait is shortened meanwhile.
@@ -109,8 +112,8 @@ impl ClusterSettings {
         Self { version: self.version, ..self.clone().succeeding(&self, now) }
     }
 
-    /// The next version, for a node that gets it at `now` in place of `earlier` settings without reclaims. Their clients
-    /// may still count another server, and don't check when its replies arrive.
+    /// The next version, for a node that gets it at `now` in place of `earlier` settings without reclaims. Their
+    /// clients may still count another server, and don't check when its replies arrive.
     pub(crate) fn succeeding(self, earlier: &Self, now: WallTime) -> Self {
         let end = now.plus(earlier.discovery_time() + SHORT_DISCOVERY);
         let old_discovery_end = self.old_discovery_end.max(Some(end));
@@ -195,28 +198,29 @@ fn whole_millis(time: Duration) -> Duration {
     Duration::from_millis(millis_ceil(time))
 }
 
-//~ A pause that is shorter than the leases, on a single node with reclaims. `?pause=` and `--recovery-wait` choose it.
-//~
-//~ A full pause outlasts each lock that the node has forgotten. A short pause only gives holders the time to store their
-//~ locks again. With `pause=5s`, a lease of 30 s, and a flush that a client notices at 0 s:
-//~
-//~ ```text
-//~ 0 s            2 s                    5 s
-//~ ├─ discovery ──┼─── reclaims count ───┼─▶ new locks
-//~ ```
-//~
-//~ A holder that renews after a third of its lease would come up to 10 s later, when a rival already has the lock. So
-//~ holders renew three times in each pause, here every 1.7 s. A holder that is cut off for the whole pause still gets a
-//~ second holder: `docs/concepts/guarantees.md` lists what this choice gives up.
-//~
-//~ A guard's first renewal counts from the last confirmation by the node. Otherwise each section of
-//~ `with_lock` that passes a grant on would postpone it. A client learns the wait from the check of
-//~ its connection, since it may get grants before its first round of maintenance. In a proxy,
-//~ extensions with a receipt go first, since a reclaim that waits in a queue misses the pause.
-//~
-//~ The marker does not record `pause`, so three things depend on the URL: the client reclaims locks
-//~ after a promotion, it refuses a server with another maximum lease, and its first wait does not
-//~ allow for clients that know the node without reclaims.
+// Short pauses: on a single node with reclaims, `?pause=` and `--recovery-wait` can choose a pause that is shorter than
+// the leases.
+//
+// A full pause outlasts each lock that the node has forgotten. A short pause only gives holders the time to store their
+// locks again. With `pause=5s`, a lease of 30 s, and a flush that a client notices at 0 s:
+//
+// ```text
+// 0 s            2 s                    5 s
+// ├─ discovery ──┼─── reclaims count ───┼─▶ new locks
+// ```
+//
+// A holder that renews after a third of its lease would come up to 10 s later, when a rival already has the lock. So
+// holders renew three times in each pause, here every 1.7 s. A holder that is cut off for the whole pause still gets a
+// second holder: `docs/concepts/guarantees.md` lists what this choice gives up.
+//
+// A guard's first renewal counts from the last confirmation by the node. Otherwise each section of
+// `with_lock` that passes a grant on would postpone it. A client learns the wait from the check of
+// its connection, since it may get grants before its first round of maintenance. In a proxy,
+// extensions with a receipt go first, since a reclaim that waits in a queue misses the pause.
+//
+// The marker does not record `pause`, so three things depend on the URL: the client reclaims locks
+// after a promotion, it refuses a server with another maximum lease, and its first wait does not
+// allow for clients that know the node without reclaims.
 
 /// The lowest value of `pause=`.
 pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
@@ -232,8 +236,8 @@ pub(crate) fn short_wait(settings: &ClusterSettings) -> Option<Duration> {
     (settings.has_reclaims() && !wait.is_zero() && settings.is_opt_out()).then_some(wait)
 }
 
-/// The longest time from the start of one renewal to the start of the next, on a node with this [`short_wait`]. `None` if
-/// the wait outlasts the lock's validity.
+/// The longest time from the start of one renewal to the start of the next, on a node with this [`short_wait`]. `None`
+/// if the wait outlasts the lock's validity.
 pub(crate) fn renew_within(wait: Duration, validity: Duration) -> Option<Duration> {
     (wait < validity).then(|| (wait + SHORT_DISCOVERY) / RENEWALS_IN_A_PAUSE)
 }

@@ -12,9 +12,9 @@
 //! replica restarts from a snapshot, after which Redis 7 reports a former replication id; or a
 //! client starts during the wait of a server that was promoted at any earlier time.
 //!
-//! [`visit`] tells a restart in place from a move, and [`deployment`] notices other Sentinels or another Redis Cluster.
-//! [`admitted`] has the rules for a successor that already votes or waits. [`trail`] keeps what is needed to show, by the rules in [`old_primary`],
-//! that the predecessor has stopped.
+//! [`Succession`] is that memory. [`Visit`] tells a restart in place from a move, and [`Deployments`] notices other
+//! Sentinels or another Redis Cluster. [`Admitted`] has the rules for a successor that already votes or waits.
+//! [`Trail`] keeps what is needed to show, by the rules in [`old_primary`], that the predecessor has stopped.
 //!
 //! Invariant: a doubt about the old server lasts until this client knows that the node has voted again.
 
@@ -83,7 +83,8 @@ pub(crate) struct WayToServer {
     /// Whether the URL has an IP address, `localhost` or a socket.
     pub(crate) has_fixed_address: bool,
     pub(crate) fence: Fence,
-    /// Whether the fence is that of Sentinels or of a Redis Cluster with host names, which may move to another deployment.
+    /// Whether the fence is that of Sentinels or of a Redis Cluster with host names, which may move to another
+    /// deployment.
     pub(crate) has_named_fence: bool,
     /// Whether the server has or had a replica, or was one.
     pub(crate) replicates: bool,
@@ -324,8 +325,8 @@ impl Succession {
         self.doubt = Some(new);
     }
 
-    /// Notes that the present server must not vote, although its marker allows that. The server that the client has used
-    /// before may still run, like an old primary.
+    /// Notes that the present server must not vote, although its marker allows that. The server that the client has
+    /// used before may still run, like an old primary.
     fn overrule(&mut self, marked: &Marked, way: &WayToServer, unfenced: Reason) {
         let reason = match self.admitted.as_ref().map_or(way.fence, |it| it.moves.fence(way)) {
             Fence::Certain => return,
@@ -398,11 +399,10 @@ fn may_be_new_deployment(marked: &Marked, way: &WayToServer) -> bool {
             .is_none_or(|it| it.settings.protected_until > marked.time && !is_failover)
 }
 
-//~ The last server that a client has admitted for a node, and the conditions that the next server must therefore meet.
-//~
-//~ The next server may have a valid marker that knows nothing of the last one: it was initialised on its own, or the
-//~ address has returned to it. So its marker alone does not show that it may vote.
-
+/// The last server that a client has admitted for a node, and the conditions that the next server must therefore meet.
+///
+/// The next server may have a valid marker that knows nothing of the last one: it was initialised on its own, or the
+/// address has returned to it. So its marker alone does not show that it may vote.
 #[derive(Clone, Debug)]
 struct Admitted {
     run_id: Arc<str>,
@@ -545,12 +545,12 @@ fn ends_of_wait(recovery: &Recovery, now: WallTime) -> (WallTime, WallTime) {
     (time, time.max(lost_at.plus(recovery.settings.wait(lost_at))))
 }
 
-//~ Notices that the host names of Sentinels or of a Redis Cluster lead to another deployment.
-//~
-//~ Sentinels keep clients from an old primary of their own, and a Redis Cluster does so for its slots. Neither knows of
-//~ the deployment that had its names before.
-
 /// Numbers the deployments that one client has met.
+///
+/// With these numbers, it notices that the host names of Sentinels or of a Redis Cluster lead to another deployment.
+///
+/// Sentinels keep clients from an old primary of their own, and a Redis Cluster does so for its slots. Neither knows of
+/// the deployment that had its names before.
 #[derive(Debug, Default)]
 pub(crate) struct Deployments {
     ids: HashSet<String>,
@@ -575,10 +575,6 @@ impl Deployments {
     }
 }
 
-//~ One connection's knowledge of its server, by which a client tells a restart in place from a move.
-//~
-//~ A restart has ended the earlier server. After a move, that server may still grant locks.
-
 /// A server's uptime is the difference of two times in whole seconds, so a new process may seem this much older.
 const UPTIME_ERROR: Duration = Duration::from_secs(2);
 
@@ -591,6 +587,9 @@ pub(crate) struct Place {
     pub(crate) deployment: u64,
 }
 
+/// One connection's knowledge of its server, by which a client tells a restart in place from a move.
+///
+/// A restart has ended the earlier server. After a move, that server may still grant locks.
 #[derive(Clone, Debug)]
 pub(crate) struct Visit {
     pub(crate) run_id: Arc<str>,
@@ -600,18 +599,6 @@ pub(crate) struct Visit {
     pub(crate) found_at: Moment,
     /// When the client last asked for the server's marker and could read it. A retired server has no such marker.
     pub(crate) read_at: Moment,
-}
-
-/// What a client knows of a server when it has just connected to it.
-#[derive(Clone, Debug)]
-pub(crate) struct Arrival {
-    pub(crate) visit: Visit,
-    /// When the server's process began, by its uptime.
-    pub(crate) started: Moment,
-    /// Whether the URL has an IP address, `localhost` or a socket.
-    pub(crate) has_fixed_address: bool,
-    /// Whether the earlier server has answered since, on its old connection.
-    pub(crate) has_earlier_answered: bool,
 }
 
 impl Visit {
@@ -624,6 +611,18 @@ impl Visit {
         let has_started_later = self.found_at.max(self.read_at) <= new.started + UPTIME_ERROR;
         is_same_place && has_started_later && !new.has_earlier_answered
     }
+}
+
+/// What a client knows of a server when it has just connected to it.
+#[derive(Clone, Debug)]
+pub(crate) struct Arrival {
+    pub(crate) visit: Visit,
+    /// When the server's process began, by its uptime.
+    pub(crate) started: Moment,
+    /// Whether the URL has an IP address, `localhost` or a socket.
+    pub(crate) has_fixed_address: bool,
+    /// Whether the earlier server has answered since, on its old connection.
+    pub(crate) has_earlier_answered: bool,
 }
 
 #[cfg(test)]

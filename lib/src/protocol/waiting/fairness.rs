@@ -1,12 +1,15 @@
 //! Limits how long a process keeps a contended lock for its own requests, unless they use `fifo`.
 //!
-//! A process that releases a lock can always be the first to acquire it again, since the others learn of the
-//! release later. So it keeps the lock for its own waiters and new requests for a *period*, and then backs off, so that
-//! other processes can acquire the lock first. If the process gets the lock again after a back-off, it doubles the back-off,
+//! A process that releases a lock can always be the first to acquire it again, since the others learn of the release
+//! later. So it keeps the lock for its own waiters and new requests for a *period*, and then backs off, so that other
+//! processes can acquire the lock first. If the process gets the lock again after a back-off, it doubles the back-off,
 //! since the round trips of the others may be longer.
 //!
 //! The back-off is for rivals that are on no [waiting list](super::list): those without pub/sub.
 //! It ends as soon as the list shows a rival.
+//!
+//! [`Fairness`] decides on periods and back-offs. [`TokenRange`] has the tokens with which the process passes the lock
+//! on.
 //!
 //! Invariant: after each period other processes get a chance, unless none is subscribed to the lock's
 //! releases.
@@ -113,15 +116,15 @@ impl Fairness {
     }
 }
 
-//~ The tokens with which a process passes a lock on without the nodes.
-//~
-//~ Proposed tokens are multiples of 64, so the 63 numbers after a granted token are free. `with_lock` gives them
-//~ to the next calls in this process, and sends nothing to the nodes.
-//~
-//~ Invariant: tokens rise, and none is given twice. A section gets one only if it had asked before the
-//~ grant was proposed. At that time no other client could have a higher token. This needs no clock.
-
 /// The tokens after that of a grant.
+///
+/// With them, a process passes a lock on without the nodes.
+///
+/// Proposed tokens are multiples of 64, so the 63 numbers after a granted token are free. `with_lock` gives them
+/// to the next calls in this process, and sends nothing to the nodes.
+///
+/// Invariant: tokens rise, and none is given twice. A section gets one only if it had asked before the
+/// grant was proposed. At that time no other client could have a higher token. This needs no clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TokenRange {
     /// When the grant was proposed, as an event index.

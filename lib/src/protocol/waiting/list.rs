@@ -2,7 +2,7 @@
 //!
 //! A process has one *place*, whose *rank* is the number of places ahead of it. A node tells the process its rank in a
 //! *call*, which it publishes to that process's own channel. It does so when the process takes or renews its place, and
-//! when the place moves up within the [`FRONT`]. [`ListView`](ListView) decides what the process then
+//! when the place moves up within the [`FRONT`]. [`ListView`] decides what the process then
 //! does.
 //!
 //! The list is separate from the queue of `fifo`, because its places would count in that queue's length, fill it, and
@@ -36,6 +36,22 @@ const MOST_ANSWER_STEPS: u32 = 30;
 /// A process with a longer round trip is *distant*.
 const NEAR: Duration = Duration::from_millis(10);
 const LONGEST_HEAD_START: Duration = Duration::from_secs(1);
+/// A turn ends with the first release after this time, unless its [period](super::fairness) ends sooner.
+pub(super) const TURN: Duration = Duration::from_millis(500);
+/// A place is renewed after a random time between this and twice this. So if all processes at the front are frozen,
+/// some other process soon notices that.
+const RENEW_AFTER: Duration = TICKET_LIFE.checked_div(6).expect("6 is not zero");
+/// Without a call within this time of a request, the process ignores the list.
+const CALL_TIMEOUT: Duration = Duration::from_millis(600);
+/// Each process ahead has this long to take a free lock, before a roll call begins.
+const GRACE: Duration = Duration::from_millis(25);
+/// The processes ahead may answer roll calls, and yet be unable to take the lock. If it has been free for this time,
+/// the process tries out of turn.
+const STALL: Duration = Duration::from_secs(1);
+/// A process that has become the first one waits this long for a release. Then it tries, to learn when the lease ends.
+const SHORT_HOLD: Duration = Duration::from_millis(60);
+/// Rivals are forgotten if no reply to a release has shown them within this time.
+const FORGET_AFTER: Duration = Duration::from_millis(300);
 
 /// One place of one process. It is displayed as the member of the sorted set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +79,8 @@ impl fmt::Display for Place {
 
 /// For how long a process lets others line up ahead of it after its turn.
 ///
-/// Each turn of a process that is 150 ms away leaves the lock unused for 300 ms. Twenty near processes with holds of 5 ms
-/// would then have it for a quarter of the time. With a head start of 420 ms, they have it for more than half.
+/// Each turn of a process that is 150 ms away leaves the lock unused for 300 ms. Twenty near processes with holds of 5
+/// ms would then have it for a quarter of the time. With a head start of 420 ms, they have it for more than half.
 pub(crate) fn head_start(round_trip: Duration) -> Duration {
     round_trip.saturating_sub(NEAR).saturating_mul(3).min(LONGEST_HEAD_START)
 }
@@ -113,37 +129,6 @@ impl ListCall {
         self.rank < self.room
     }
 }
-
-//~ What this process knows of its place on one lock's [waiting list](self), and when it may therefore try.
-//~
-//~ Say that A holds the lock, and the list has B, C and D:
-//~
-//~ 1. A releases the lock, and learns that others have listened. So its next request *yields*: it takes the last place
-//~    instead of making an attempt.
-//~ 2. B tries, wins, and leaves the list. In its *turn*, it may pass the lock to further waiters of its own.
-//~ 3. If B is frozen instead, C sees that the lock stays free, and asks for a roll call. B does not answer, and loses its
-//~    place. It gets the same place back when it runs again.
-//~ 4. If D gives up and asks again, it lines up where it was. Its order counts from its first wait since it has had the lock.
-//~
-//~ Invariant: the list holds a process back only while nodes answer its requests, and for [`STALL`] at most while the lock
-//~ stays free.
-
-/// A turn ends with the first release after this time, unless its [period](super::fairness) ends sooner.
-pub(super) const TURN: Duration = Duration::from_millis(500);
-/// A place is renewed after a random time between this and twice this. So if all processes at the front are frozen,
-/// some other process soon notices that.
-const RENEW_AFTER: Duration = TICKET_LIFE.checked_div(6).expect("6 is not zero");
-/// Without a call within this time of a request, the process ignores the list.
-const CALL_TIMEOUT: Duration = Duration::from_millis(600);
-/// Each process ahead has this long to take a free lock, before a roll call begins.
-const GRACE: Duration = Duration::from_millis(25);
-/// The processes ahead may answer roll calls, and yet be unable to take the lock. If it has been free for this time,
-/// the process tries out of turn.
-const STALL: Duration = Duration::from_secs(1);
-/// A process that has become the first one waits this long for a release. Then it tries, to learn when the lease ends.
-const SHORT_HOLD: Duration = Duration::from_millis(60);
-/// Rivals are forgotten if no reply to a release has shown them within this time.
-const FORGET_AFTER: Duration = Duration::from_millis(300);
 
 /// Where a new place goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -210,6 +195,21 @@ enum Rivals {
 }
 
 /// One process's view of one waiting list.
+///
+/// It has what the process knows of its place, and decides when the process may therefore try.
+///
+/// Say that A holds the lock, and the list has B, C and D:
+///
+/// 1. A releases the lock, and learns that others have listened. So its next request *yields*: it takes the last place
+///    instead of making an attempt.
+/// 2. B tries, wins, and leaves the list. In its *turn*, it may pass the lock to further waiters of its own.
+/// 3. If B is frozen instead, C sees that the lock stays free, and asks for a roll call. B does not answer, and loses
+///    its place. It gets the same place back when it runs again.
+/// 4. If D gives up and asks again, it lines up where it was. Its order counts from its first wait since it has had the
+///    lock.
+///
+/// Invariant: the list holds a process back only while nodes answer its requests, and for [`STALL`] at most while the
+/// lock stays free.
 #[derive(Debug)]
 pub(crate) struct ListView {
     /// Zero if the nodes keep no lists.

@@ -2,10 +2,14 @@
 //!
 //! It is a state machine: an [`Event`] and the time go in, and [`Action`]s come out. `client/wait.rs` drives it.
 //!
-//! While others hold the lock, only the first waiter tries, and the rest learn of its result. `THIS.rs` says when.
-//! Among processes, the order is that of the lock's waiting list on the nodes (`THIS.rs`).
+//! While others hold the lock, only the first waiter tries, and the rest learn of its result.
+//! [`WaitQueue::next_attempt`] says when. Among processes, the order is that of the lock's [waiting list](super::list)
+//! on the nodes.
 //!
 //! When a reader or a permit has won, all waiters that fit beside it try at once.
+//!
+//! [`WaitQueue`] is the machine. It keeps its waiters in a [`WaiterTable`], and counts published releases in a
+//! [`ReleaseQuorum`].
 //!
 //! Invariants:
 //! - No waiter tries before one that is ahead of it.
@@ -39,6 +43,15 @@ pub(crate) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
 pub(crate) const RENEW_EVERY: Duration = TICKET_LIFE.checked_div(3).expect("3 is not zero");
 /// The shortest [`WaitQueue::interval`].
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(5);
+/// A queue without waiters is kept for this long, in case a request waits again. Until then, the process keeps its
+/// order.
+const LINGER: Duration = Duration::from_secs(5);
+/// A busy application gets up to this much longer than [`CLAIM_TIMEOUT`] to take a lock. Meanwhile, the queue checks on
+/// it at the interval below.
+const LONGEST_BACKLOG: Duration = Duration::from_secs(2);
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
+/// A subscription ends this soon after it was last needed, because other processes take each subscriber for a waiter.
+const LISTEN: Duration = Duration::from_millis(100);
 
 /// The queue of one lock. `W` is the driver's handle of a waiter, and `L` an acquired lock.
 pub(crate) struct WaitQueue<W, L> {
@@ -82,6 +95,7 @@ pub(crate) struct WaitQueue<W, L> {
     has_missed_claim: bool,
 }
 
+/// These methods take events, and let waiters join, take their locks and leave.
 impl<W: Clone, L> WaitQueue<W, L> {
     /// An empty queue, for nodes with this quorum.
     pub(crate) fn new(quorum: usize, list_view: ListView, now: Moment) -> Self {
@@ -343,121 +357,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 }
 
-//~ The input and the output of the wait queue.
-//~
-//~ `W` is the driver's handle of a waiter, and `L` an acquired lock. The queue never looks into them.
-
-/// The order of waiters: the ticket, or the token clock when the waiter joined, and the request id.
-pub(crate) type Position = (u64, u64);
-
-/// The facts of a waiter that don't change.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Profile {
-    pub(crate) want: Want,
-    /// When it joined, as an event index.
-    pub(crate) joined: u64,
-    /// Whether the nodes know its place among the waiters of all processes.
-    pub(crate) has_ticket: bool,
-    pub(crate) lease: Duration,
-    /// Its delay between attempts, with all of the jitter.
-    pub(crate) longest_delay: Duration,
-}
-
-/// Where a waiter is in its retry plan, by its own timer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Deadline {
-    Ahead,
-    /// The last attempt is due.
-    Reached,
-    /// The last attempt should have ended long ago.
-    Overdue,
-}
-
-/// Something that has happened. `ahead` is the number of requests with earlier tickets on the nodes, `roll` a random
-/// number in `0.0..1.0`, and `event_index` the next event index.
-pub(crate) enum Event<W, L> {
-    /// A request begins to wait.
-    Joined { position: Position, waiter: W, profile: Profile, progress: Progress, ahead: u32 },
-    /// A waiter's future was polled. It goes on waiting unless there is an [`Action::Return`].
-    Polled { position: Position, deadline: Deadline },
-    /// A waiter's future was dropped.
-    Left { position: Position },
-    /// A waiter has renewed its ticket.
-    TicketRenewed,
-    /// The queue's task woke up. The last action is [`Action::Sleep`] or [`Action::End`].
-    Tick,
-    /// An attempt has acquired the lock. `free` is the number of permits that are left, if that is known.
-    Won { position: Position, lock: L, free: Option<u32>, roll: f64 },
-    /// An attempt has failed.
-    Failed { position: Position, progress: Progress, ahead: u32 },
-    /// An attempt was dropped before its end, and undone.
-    Abandoned { position: Position, progress: Progress },
-    /// A request that is not in the queue has made an attempt.
-    TriedAlone { want: Want, acquired: bool },
-    /// A section has passed its lock on to the waiter that [`next_section`](WaitQueue::next_section) named.
-    PassedOn { position: Position, lock: L, roll: f64 },
-    /// This process is about to send a release with this `number`. The actions are for the time after that.
-    Releasing { number: u64, release: Op, event_index: u64 },
-    /// This process has sent a release, and the first waiter should try at this time.
-    Released { try_at: Moment },
-    /// A node has published a release, or `None` if a subscription to it has begun.
-    Published { node: usize, release: Option<u64>, event_index: u64 },
-    /// A node has published a release of this process to this many subscribers, including this process.
-    PublishedTo { subscribers: u32 },
-    /// A node has told the process of its place on the waiting list.
-    Called { node: usize, call: ListCall },
-}
-
-/// Something that the driver must do. The order of actions matters.
-pub(crate) enum Action<W, L> {
-    /// Make an attempt, and report its end. Until then, the request keeps its progress, and not the queue.
-    Attempt { position: Position, waiter: W, progress: Progress },
-    /// Have the waiter's future polled.
-    Wake(W),
-    /// Have the queue's task send [`Event::Tick`].
-    WakeTask,
-    /// Give back a lock that no waiter takes.
-    Undo(L),
-    /// Send the release without `PUBLISH`, since an attempt is right behind it.
-    Withhold,
-    /// Send a withheld release again, with `PUBLISH`.
-    Publish(Op),
-    /// Send [`Event::Released`] with this time once the release was sent.
-    ReportRelease { try_at: Moment },
-    /// Take, renew or leave the place on the waiting list of each node.
-    UpdateList(Update),
-    /// End the wait of the future that was polled. It has left the queue.
-    Return(Exit<L>),
-    /// Send the next [`Event::Tick`] at this time at the latest.
-    Sleep(Moment),
-    /// Remove the queue, which has been idle for long enough.
-    End,
-}
-
-/// How a wait ends. The progress replaces that of the request, if there is any.
-pub(crate) enum Exit<L> {
-    Acquired(L),
-    /// Its retry plan is over.
-    Refused(Option<Progress>),
-    /// It has lost its place, and begins again unless its retry plan is over.
-    Dismissed(Option<Progress>),
-    /// It has shown that it still runs, and joins the queue again at the same position.
-    Rejoin(Progress),
-}
-
-/// Most events have two actions at most, which need no allocation.
-pub(crate) type Actions<W, L> = SmallVec<Action<W, L>, 2>;
-
-//~ When the wait queue begins attempts, and what follows from their results.
-
-/// A queue without waiters is kept for this long, in case a request waits again. Until then, the process keeps its order.
-const LINGER: Duration = Duration::from_secs(5);
-
-/// A busy application gets up to this much longer than [`CLAIM_TIMEOUT`] to take a lock. Meanwhile, the queue checks on
-/// it at the interval below.
-const LONGEST_BACKLOG: Duration = Duration::from_secs(2);
-const BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
-
+/// These methods begin attempts, and decide what follows from their results.
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Gives a busy application more time to take its locks. A queue that does not run in the runtime of its waiters
     /// calls this before each tick.
@@ -640,8 +540,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
         self.last = Some(progress.last_failure.clone());
         let FailedAttempt { reason, roll, .. } = progress.last_failure;
         let backoff = progress.schedule.backoff(reason, roll);
-        // A lease that is too short for the distance to the nodes must not hold up the other waiters, and neither must a
-        // conversion of a lock that has ended.
+        // A lease that is too short for the distance to the nodes must not hold up the other waiters, and neither must
+        // a conversion of a lock that has ended.
         if matches!(reason, Failure::Late | Failure::NotALock) && self.waiters.len() > 1 {
             self.end_wait(position, WaiterPhase::Dismissed(None), now, out);
             self.try_by(Some(now));
@@ -673,18 +573,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 }
 
-//~ Decides when the first waiter of a process tries.
-//~
-//~ Other files only record reasons for an attempt, with [`WaitQueue::try_by`]. [`WaitQueue::next_attempt`] weighs them.
-
-enum NextAttempt {
-    At(Moment),
-    /// It depends on the attempts that are under way.
-    Unknown,
-    /// The waiter's retry plan is over.
-    Never,
-}
-
+/// These methods decide when the first waiter of a process tries.
+///
+/// Other methods only record reasons for an attempt, with [`WaitQueue::try_by`]. [`WaitQueue::next_attempt`] weighs
+/// them.
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Records a reason to try at this time, such as a release or a call. It lasts until the next attempt begins.
     fn try_by(&mut self, at: Option<Moment>) {
@@ -693,8 +585,8 @@ impl<W: Clone, L> WaitQueue<W, L> {
 
     /// When this waiter tries. A later rule wins over an earlier one:
     ///
-    /// 1. It tries at the earliest time for which it has a reason: one that was [recorded](Self::try_by), its retry plan, or
-    ///    the interval of a ticket.
+    /// 1. It tries at the earliest time for which it has a reason: one that was [recorded](Self::try_by), its retry
+    ///    plan, or the interval of a ticket.
     /// 2. It does not try while [other processes go first](Self::others_go_first_until).
     /// 3. It does make the last attempt of its plan.
     fn next_attempt(&mut self, position: Position, profile: Profile, now: Moment) -> NextAttempt {
@@ -728,15 +620,14 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 }
 
-//~ After a release in this process, the lock goes to the next waiter of the process, or to other processes.
-//~
-//~ - Between calls of `with_lock`, the next call gets the lock without any request to the nodes.
-//~ - Otherwise, the lock is released on the nodes. The next attempt is sent right behind the release, on the same
-//~   connections, so the next waiter has the lock within one round trip.
-//~
-//~ Invariant: other processes learn of each release, unless an attempt of this process is sent right behind it and
-//~ acquires all of the lock.
-
+/// After a release in this process, the lock goes to the next waiter of the process, or to other processes.
+///
+/// - Between calls of `with_lock`, the next call gets the lock without any request to the nodes.
+/// - Otherwise, the lock is released on the nodes. The next attempt is sent right behind the release, on the same
+///   connections, so the next waiter has the lock within one round trip.
+///
+/// Invariant: other processes learn of each release, unless an attempt of this process is sent right behind it and
+/// acquires all of the lock.
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Until when a new request must leave the lock to other processes. A plain reader never has to, because it keeps
     /// no other reader out.
@@ -846,42 +737,10 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 }
 
-//~ Connects the waiters of this process with its [place](super::list) on the waiting list of all processes.
-//~
-//~ Invariant: a process does not wait on the list while those ahead may wait for one of its requests.
-
-/// A subscription ends this soon after it was last needed, because other processes take each subscriber for a waiter.
-const LISTEN: Duration = Duration::from_millis(100);
-
-/// How the process has come to wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Arrival {
-    /// The nodes have refused a request, and the process has not had the lock since.
-    Refused,
-    /// It has yielded to others, and the lock may well be free. It does not listen to releases yet: two processes that never meet
-    /// would otherwise take each other for rivals for ever.
-    Asking,
-    /// It has had the lock, and must wait for it again.
-    Again,
-}
-
-impl Arrival {
-    const fn of(has_tried: bool, must_yield: bool) -> Self {
-        match (has_tried, must_yield) {
-            (true, _) => Self::Refused,
-            (false, true) => Self::Asking,
-            (false, false) => Self::Again,
-        }
-    }
-
-    /// Records that the lock is taken.
-    fn must_wait(&mut self) {
-        if *self == Self::Asking {
-            *self = Self::Again;
-        }
-    }
-}
-
+/// These methods connect the waiters of this process with its [place](super::list) on the waiting list of all
+/// processes.
+///
+/// Invariant: a process does not wait on the list while those ahead may wait for one of its requests.
 impl<W: Clone, L> WaitQueue<W, L> {
     /// Whether a new request must join the queue without an attempt.
     pub(crate) fn must_yield(&self, now: Moment) -> bool {
@@ -970,79 +829,162 @@ impl<W: Clone, L> WaitQueue<W, L> {
     }
 }
 
-//~ The waiters of one lock, each in its phase.
-//~
-//~ ```text
-//~ join ─▶ Waiting ◀─ failed ─▶ Trying ── won ──▶ Granted ─▶ its future takes the lock
-//~         │ │ └──────────── passed on ─────────────▲ │
-//~         │ └── plan is over ─▶ Dismissed ◀─ not taken in time
-//~         └── another one's lock was not taken in time ─▶ Asleep ─▶ its future joins again
-//~ ```
-//~
-//~ Invariant: only [`WaiterTable::insert`], [`WaiterTable::set_phase`] and [`WaiterTable::remove`] change a phase, so the indexes
-//~ agree with the phases.
+// The input and the output of the queue follow. The queue never looks into their `W` and `L`.
 
-enum WaiterPhase<L> {
-    /// The queue keeps the request's progress, to which it adds the failures of others.
-    Waiting(Progress),
-    /// An attempt is under way, or will be sent right behind a release.
-    Trying,
-    /// It has the lock, which its future must take before `until`.
-    Granted { lock: L, until: Moment },
-    /// It has lost its place, which its future has not noticed yet.
+/// The order of waiters: the ticket, or the token clock when the waiter joined, and the request id.
+pub(crate) type Position = (u64, u64);
+
+/// The facts of a waiter that don't change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Profile {
+    pub(crate) want: Want,
+    /// When it joined, as an event index.
+    pub(crate) joined: u64,
+    /// Whether the nodes know its place among the waiters of all processes.
+    pub(crate) has_ticket: bool,
+    pub(crate) lease: Duration,
+    /// Its delay between attempts, with all of the jitter.
+    pub(crate) longest_delay: Duration,
+}
+
+/// Where a waiter is in its retry plan, by its own timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deadline {
+    Ahead,
+    /// The last attempt is due.
+    Reached,
+    /// The last attempt should have ended long ago.
+    Overdue,
+}
+
+/// Something that has happened. `ahead` is the number of requests with earlier tickets on the nodes, `roll` a random
+/// number in `0.0..1.0`, and `event_index` the next event index.
+pub(crate) enum Event<W, L> {
+    /// A request begins to wait.
+    Joined { position: Position, waiter: W, profile: Profile, progress: Progress, ahead: u32 },
+    /// A waiter's future was polled. It goes on waiting unless there is an [`Action::Return`].
+    Polled { position: Position, deadline: Deadline },
+    /// A waiter's future was dropped.
+    Left { position: Position },
+    /// A waiter has renewed its ticket.
+    TicketRenewed,
+    /// The queue's task woke up. The last action is [`Action::Sleep`] or [`Action::End`].
+    Tick,
+    /// An attempt has acquired the lock. `free` is the number of permits that are left, if that is known.
+    Won { position: Position, lock: L, free: Option<u32>, roll: f64 },
+    /// An attempt has failed.
+    Failed { position: Position, progress: Progress, ahead: u32 },
+    /// An attempt was dropped before its end, and undone.
+    Abandoned { position: Position, progress: Progress },
+    /// A request that is not in the queue has made an attempt.
+    TriedAlone { want: Want, acquired: bool },
+    /// A section has passed its lock on to the waiter that [`next_section`](WaitQueue::next_section) named.
+    PassedOn { position: Position, lock: L, roll: f64 },
+    /// This process is about to send a release with this `number`. The actions are for the time after that.
+    Releasing { number: u64, release: Op, event_index: u64 },
+    /// This process has sent a release, and the first waiter should try at this time.
+    Released { try_at: Moment },
+    /// A node has published a release, or `None` if a subscription to it has begun.
+    Published { node: usize, release: Option<u64>, event_index: u64 },
+    /// A node has published a release of this process to this many subscribers, including this process.
+    PublishedTo { subscribers: u32 },
+    /// A node has told the process of its place on the waiting list.
+    Called { node: usize, call: ListCall },
+}
+
+/// Something that the driver must do. The order of actions matters.
+pub(crate) enum Action<W, L> {
+    /// Make an attempt, and report its end. Until then, the request keeps its progress, and not the queue.
+    Attempt { position: Position, waiter: W, progress: Progress },
+    /// Have the waiter's future polled.
+    Wake(W),
+    /// Have the queue's task send [`Event::Tick`].
+    WakeTask,
+    /// Give back a lock that no waiter takes.
+    Undo(L),
+    /// Send the release without `PUBLISH`, since an attempt is right behind it.
+    Withhold,
+    /// Send a withheld release again, with `PUBLISH`.
+    Publish(Op),
+    /// Send [`Event::Released`] with this time once the release was sent.
+    ReportRelease { try_at: Moment },
+    /// Take, renew or leave the place on the waiting list of each node.
+    UpdateList(Update),
+    /// End the wait of the future that was polled. It has left the queue.
+    Return(Exit<L>),
+    /// Send the next [`Event::Tick`] at this time at the latest.
+    Sleep(Moment),
+    /// Remove the queue, which has been idle for long enough.
+    End,
+}
+
+/// How a wait ends. The progress replaces that of the request, if there is any.
+pub(crate) enum Exit<L> {
+    Acquired(L),
+    /// Its retry plan is over.
+    Refused(Option<Progress>),
+    /// It has lost its place, and begins again unless its retry plan is over.
     Dismissed(Option<Progress>),
-    /// Its future may no longer be polled, so the queue makes no attempt for it until it is.
-    Asleep(Progress),
+    /// It has shown that it still runs, and joins the queue again at the same position.
+    Rejoin(Progress),
 }
 
-struct LocalWaiter<W, L> {
-    handle: W,
-    profile: Profile,
-    phase: WaiterPhase<L>,
+/// Most events have two actions at most, which need no allocation.
+pub(crate) type Actions<W, L> = SmallVec<Action<W, L>, 2>;
+
+enum NextAttempt {
+    At(Moment),
+    /// It depends on the attempts that are under way.
+    Unknown,
+    /// The waiter's retry plan is over.
+    Never,
 }
 
+/// How the process has come to wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Arrival {
+    /// The nodes have refused a request, and the process has not had the lock since.
+    Refused,
+    /// It has yielded to others, and the lock may well be free. It does not listen to releases yet: two processes that
+    /// never meet would otherwise take each other for rivals for ever.
+    Asking,
+    /// It has had the lock, and must wait for it again.
+    Again,
+}
+
+impl Arrival {
+    const fn of(has_tried: bool, must_yield: bool) -> Self {
+        match (has_tried, must_yield) {
+            (true, _) => Self::Refused,
+            (false, true) => Self::Asking,
+            (false, false) => Self::Again,
+        }
+    }
+
+    /// Records that the lock is taken.
+    fn must_wait(&mut self) {
+        if *self == Self::Asking {
+            *self = Self::Again;
+        }
+    }
+}
+
+/// The waiters of one lock, each in its phase.
+///
+/// ```text
+/// join ─▶ Waiting ◀─ failed ─▶ Trying ── won ──▶ Granted ─▶ its future takes the lock
+///         │ │ └──────────── passed on ─────────────▲ │
+///         │ └── plan is over ─▶ Dismissed ◀─ not taken in time
+///         └── another one's lock was not taken in time ─▶ Asleep ─▶ its future joins again
+/// ```
+///
+/// Invariant: only [`WaiterTable::insert`], [`WaiterTable::set_phase`] and [`WaiterTable::remove`] change a phase, so
+/// the indexes agree with the phases.
 struct WaiterTable<W, L> {
     all: BTreeMap<Position, LocalWaiter<W, L>>,
     index: Index,
     /// The number of waiters with a ticket.
     tickets: usize,
-}
-
-/// Finds the first waiter of a phase without a search, since thousands of readers may be in each.
-#[derive(Default)]
-struct Index {
-    waiting: BTreeSet<Position>,
-    trying: BTreeSet<Position>,
-    granted: BTreeSet<(Moment, Position)>,
-    /// Those that [block others](Progress::blocks_others) while they wait or try.
-    blocking: BTreeSet<Position>,
-}
-
-impl Index {
-    fn add<L>(&mut self, position: Position, phase: &WaiterPhase<L>) {
-        match phase {
-            WaiterPhase::Waiting(progress) if progress.blocks_others => {
-                self.blocking.insert(position)
-            }
-            WaiterPhase::Trying => false,
-            _ => self.blocking.remove(&position),
-        };
-        match phase {
-            WaiterPhase::Waiting(_) => self.waiting.insert(position),
-            WaiterPhase::Trying => self.trying.insert(position),
-            WaiterPhase::Granted { until, .. } => self.granted.insert((*until, position)),
-            WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_) => false,
-        };
-    }
-
-    fn remove<L>(&mut self, position: Position, phase: &WaiterPhase<L>) {
-        match phase {
-            WaiterPhase::Waiting(_) => self.waiting.remove(&position),
-            WaiterPhase::Trying => self.trying.remove(&position),
-            WaiterPhase::Granted { until, .. } => self.granted.remove(&(*until, position)),
-            WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_) => false,
-        };
-    }
 }
 
 impl<W, L> WaiterTable<W, L> {
@@ -1117,19 +1059,75 @@ impl<W, L> WaiterTable<W, L> {
     }
 }
 
-//~ Decides when published releases wake a waiter: when a quorum of nodes has published the same release.
-//~
-//~ After fewer, the lock may not be free on a quorum yet. The nodes publish at different times: one may
-//~ publish the next release, or an undo that only it executed, before another has published this release.
-//~
-//~ Invariant: a quorum that publishes a release wakes waiters once, unless it is a release of this client, and
-//~ no attempt has failed since. If messages may be missing, or a release is sent again with a higher sequence number,
-//~ there can be one more wake-up.
+struct LocalWaiter<W, L> {
+    handle: W,
+    profile: Profile,
+    phase: WaiterPhase<L>,
+}
+
+enum WaiterPhase<L> {
+    /// The queue keeps the request's progress, to which it adds the failures of others.
+    Waiting(Progress),
+    /// An attempt is under way, or will be sent right behind a release.
+    Trying,
+    /// It has the lock, which its future must take before `until`.
+    Granted { lock: L, until: Moment },
+    /// It has lost its place, which its future has not noticed yet.
+    Dismissed(Option<Progress>),
+    /// Its future may no longer be polled, so the queue makes no attempt for it until it is.
+    Asleep(Progress),
+}
+
+/// Finds the first waiter of a phase without a search, since thousands of readers may be in each.
+#[derive(Default)]
+struct Index {
+    waiting: BTreeSet<Position>,
+    trying: BTreeSet<Position>,
+    granted: BTreeSet<(Moment, Position)>,
+    /// Those that [block others](Progress::blocks_others) while they wait or try.
+    blocking: BTreeSet<Position>,
+}
+
+impl Index {
+    fn add<L>(&mut self, position: Position, phase: &WaiterPhase<L>) {
+        match phase {
+            WaiterPhase::Waiting(progress) if progress.blocks_others => {
+                self.blocking.insert(position)
+            }
+            WaiterPhase::Trying => false,
+            _ => self.blocking.remove(&position),
+        };
+        match phase {
+            WaiterPhase::Waiting(_) => self.waiting.insert(position),
+            WaiterPhase::Trying => self.trying.insert(position),
+            WaiterPhase::Granted { until, .. } => self.granted.insert((*until, position)),
+            WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_) => false,
+        };
+    }
+
+    fn remove<L>(&mut self, position: Position, phase: &WaiterPhase<L>) {
+        match phase {
+            WaiterPhase::Waiting(_) => self.waiting.remove(&position),
+            WaiterPhase::Trying => self.trying.remove(&position),
+            WaiterPhase::Granted { until, .. } => self.granted.remove(&(*until, position)),
+            WaiterPhase::Dismissed(_) | WaiterPhase::Asleep(_) => false,
+        };
+    }
+}
 
 /// How many releases are remembered.
 const REMEMBERED: usize = 16;
 
 /// The latest releases of one lock.
+///
+/// They wake a waiter when a quorum of nodes has published the same release.
+///
+/// After fewer, the lock may not be free on a quorum yet. The nodes publish at different times: one may
+/// publish the next release, or an undo that only it executed, before another has published this release.
+///
+/// Invariant: a quorum that publishes a release wakes waiters once, unless it is a release of this client, and
+/// no attempt has failed since. If messages may be missing, or a release is sent again with a higher sequence number,
+/// there can be one more wake-up.
 #[derive(Clone, Debug)]
 pub(crate) struct ReleaseQuorum {
     quorum: usize,
@@ -1151,7 +1149,8 @@ impl ReleaseQuorum {
         self.add(release, None);
     }
 
-    /// Records that an attempt has failed. Own releases that a quorum publishes from now on are late, and wake a waiter.
+    /// Records that an attempt has failed. Own releases that a quorum publishes from now on are late, and wake a
+    /// waiter.
     fn count_own(&mut self) {
         for (_, published) in &mut self.releases {
             published.get_or_insert_default();

@@ -1,8 +1,12 @@
-//! The retry plan of one acquire request: when to try again, and when to give up.
+//! When an acquire request tries again, and when it gives up: by its retry plan, and during an outage.
 //!
 //! Retries follow each other after the delay. In between, there are *prompted* attempts: when the holder's lease
 //! ends, after a split vote, or while no quorum of nodes responds. So a waiter tries as soon as the lock can be free.
 //! Only repeated split votes lengthen the delay: if it is short beside the time of an attempt, waiters always collide.
+//!
+//! A [`Schedule`] follows a [`Plan`], and [`Progress`] keeps it between attempts. [`OutageRetry`] goes on if the plan
+//! has brought no decision. [`Rests`], [`Freezes`] and [`Backlog`] notice when a failure may be due to the client
+//! itself.
 //!
 //! Invariant: the plan ends with an attempt, after the time of all retries or at the deadline. That does not depend on
 //! the attempts in between, which may also be those of other waiters. A waiter behind others does not make the last
@@ -50,10 +54,6 @@ const OUTAGE_PROMPT: Duration = Duration::from_millis(100);
 pub(crate) fn collision_back_off(nth: u32, took: Duration, roll: f64) -> Duration {
     let longest = took.max(SHORTEST_DELAY).saturating_mul(2 << nth.min(4));
     longest.min(LONGEST_COLLISION_SPREAD).mul_f64(roll)
-}
-
-const fn is_split(reason: Failure) -> bool {
-    matches!(reason, Failure::Contended { split: true, .. })
 }
 
 /// An acquire request's progress in its plan.
@@ -174,71 +174,25 @@ impl Schedule {
     }
 }
 
-//~ The state of an acquire request between its attempts: its retry plan, and the last attempt that failed.
+const fn is_split(reason: Failure) -> bool {
+    matches!(reason, Failure::Contended { split: true, .. })
+}
 
 /// The limit of [`Progress::leaves_nodes_until`]. An attempt takes longer only if it waits for a hung node.
 const LONGEST_REST: Duration = Duration::from_millis(500);
 
 /// The progress of one request.
+///
+/// This is its state between attempts: its retry plan, and the last attempt that failed.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) schedule: Schedule,
     pub(crate) last_failure: FailedAttempt,
     /// How long the request goes on without a quorum of nodes.
     pub(crate) patience: Duration,
-    /// Whether others may wait for this request, since it has a reservation or holds a lock already. So it must not wait for
-    /// them on the [waiting list](super::list).
+    /// Whether others may wait for this request, since it has a reservation or holds a lock already. So it must not
+    /// wait for them on the [waiting list](super::list).
     pub(crate) blocks_others: bool,
-}
-
-/// The last attempt that failed, or the reason why none was made.
-#[derive(Clone, Debug)]
-pub(crate) struct FailedAttempt {
-    pub(crate) reason: Failure,
-    /// `None` if the nodes were not asked.
-    pub(crate) votes: Option<Arc<VoteCount>>,
-    /// The note of the holder that it has found.
-    pub(crate) holder: Option<Arc<str>>,
-    pub(crate) at: Moment,
-    /// The end of the first attempt that found no quorum of nodes, if this one found none either.
-    pub(crate) since: Moment,
-    /// When the attempt was proposed, as an event index. Zero if no attempt was made yet.
-    pub(crate) proposed: u64,
-    /// A random number in `0.0..1.0`, which spreads the next attempts of several clients.
-    pub(crate) roll: f64,
-}
-
-impl FailedAttempt {
-    /// No attempt was made, since another request of this process has the lock: for `free_in` at most, if that is known.
-    pub(crate) const fn behind_others(free_in: Option<Duration>, now: Moment) -> Self {
-        let reason = Failure::Contended { free_in, split: false };
-        Self { reason, votes: None, holder: None, at: now, since: now, proposed: 0, roll: 0.0 }
-    }
-
-    /// No quorum has answered a request that counts no votes.
-    pub(crate) const fn unanswered(now: Moment) -> Self {
-        Self {
-            reason: Failure::Unavailable,
-            votes: None,
-            holder: None,
-            at: now,
-            since: now,
-            proposed: 0,
-            roll: 0.0,
-        }
-    }
-
-    /// Whether the failure concerns only this request, and says nothing about others: its lease was too short, or it is
-    /// a conversion that has found no lock of its owner.
-    fn is_individual(&self) -> bool {
-        let votes = self.votes.iter().flat_map(|votes| votes.replies().votes());
-        self.reason == Failure::Late
-            || !self.is_contended() && votes.flatten().any(|vote| *vote == Vote::Absent)
-    }
-
-    pub(super) const fn is_contended(&self) -> bool {
-        matches!(self.reason, Failure::Contended { .. })
-    }
 }
 
 impl Progress {
@@ -252,10 +206,12 @@ impl Progress {
         self.schedule.after(reason, at, roll)
     }
 
-    /// Until when the process must leave the nodes alone after this request's own attempt, whatever prompts the next one.
+    /// Until when the process must leave the nodes alone after this request's own attempt, whatever prompts the next
+    /// one.
     ///
-    /// B holds a permit on N1 and N2, and N2 fails. To renew it, B must copy it to N3. But each round of A takes N3 for a
-    /// round trip, and A's attempt ends without a decision. If the next one followed at once, B would never find N3 free.
+    /// B holds a permit on N1 and N2, and N2 fails. To renew it, B must copy it to N3. But each round of A takes N3 for
+    /// a round trip, and A's attempt ends without a decision. If the next one followed at once, B would never find N3
+    /// free.
     pub(super) fn leaves_nodes_until(&self) -> Moment {
         let FailedAttempt { reason, votes, at, .. } = &self.last_failure;
         let mut votes = votes.iter().flat_map(|it| it.replies().votes()).flatten();
@@ -287,18 +243,56 @@ impl Progress {
     }
 }
 
-//~ Decides whether a request goes on after its retry plan has failed without a decision about the lock.
-//~
-//~ `docs/concepts/guarantees.md` has the contract. The request keeps its id, so what an earlier attempt
-//~ has left does not make the lock look busy.
+/// The last attempt that failed, or the reason why none was made.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedAttempt {
+    pub(crate) reason: Failure,
+    /// `None` if the nodes were not asked.
+    pub(crate) votes: Option<Arc<VoteCount>>,
+    /// The note of the holder that it has found.
+    pub(crate) holder: Option<Arc<str>>,
+    pub(crate) at: Moment,
+    /// The end of the first attempt that found no quorum of nodes, if this one found none either.
+    pub(crate) since: Moment,
+    /// When the attempt was proposed, as an event index. Zero if no attempt was made yet.
+    pub(crate) proposed: u64,
+    /// A random number in `0.0..1.0`, which spreads the next attempts of several clients.
+    pub(crate) roll: f64,
+}
 
-/// The time between attempts, to which a random part of it is added. An operator may end a pause at any time.
-const RETRY_EVERY: Duration = Duration::from_millis(250);
-/// The time between attempts while a connection is opened again, and how long that may take.
-const RECONNECT_EVERY: Duration = Duration::from_millis(25);
-const RECONNECT_WITHIN: Duration = Duration::from_secs(1);
-/// Nodes vote within this time after their pause.
-const AFTER_PAUSE: Duration = Duration::from_secs(2);
+impl FailedAttempt {
+    /// No attempt was made, since another request of this process has the lock: for `free_in` at most, if that is
+    /// known.
+    pub(crate) const fn behind_others(free_in: Option<Duration>, now: Moment) -> Self {
+        let reason = Failure::Contended { free_in, split: false };
+        Self { reason, votes: None, holder: None, at: now, since: now, proposed: 0, roll: 0.0 }
+    }
+
+    /// No quorum has answered a request that counts no votes.
+    pub(crate) const fn unanswered(now: Moment) -> Self {
+        Self {
+            reason: Failure::Unavailable,
+            votes: None,
+            holder: None,
+            at: now,
+            since: now,
+            proposed: 0,
+            roll: 0.0,
+        }
+    }
+
+    /// Whether the failure concerns only this request, and says nothing about others: its lease was too short, or it is
+    /// a conversion that has found no lock of its owner.
+    fn is_individual(&self) -> bool {
+        let votes = self.votes.iter().flat_map(|votes| votes.replies().votes());
+        self.reason == Failure::Late
+            || !self.is_contended() && votes.flatten().any(|vote| *vote == Vote::Absent)
+    }
+
+    pub(super) const fn is_contended(&self) -> bool {
+        matches!(self.reason, Failure::Contended { .. })
+    }
+}
 
 /// A client that has had no request for this long has *rested*. It may have been frozen, and so may not have noticed
 /// that servers have closed its connections.
@@ -398,7 +392,23 @@ impl Obstacle {
     }
 }
 
+/// The time between attempts, to which a random part of it is added. An operator may end a pause at any time.
+const RETRY_EVERY: Duration = Duration::from_millis(250);
+
+/// The time between attempts while a connection is opened again, and how long that may take.
+const RECONNECT_EVERY: Duration = Duration::from_millis(25);
+
+const RECONNECT_WITHIN: Duration = Duration::from_secs(1);
+
+/// Nodes vote within this time after their pause.
+const AFTER_PAUSE: Duration = Duration::from_secs(2);
+
 /// Whether and how long one request goes on without a decision.
+///
+/// It applies after the retry plan has failed without a decision about the lock.
+///
+/// `docs/concepts/guarantees.md` has the contract. The request keeps its id, so what an earlier attempt
+/// has left does not make the lock look busy.
 #[derive(Debug)]
 pub(crate) enum OutageRetry {
     SingleTry {
@@ -410,7 +420,8 @@ pub(crate) enum OutageRetry {
         /// `false` if the user has set a patience, which then also limits the wait for a pause.
         outlasts_pause: bool,
         outlasts_full_queue: bool,
-        /// The end of the first pause of the latest outage. For a request that outlasts any outage, it is the end of the wait.
+        /// The end of the first pause of the latest outage. For a request that outlasts any outage, it is the end of
+        /// the wait.
         paused_until: Moment,
     },
 }
@@ -455,17 +466,18 @@ impl OutageRetry {
     }
 }
 
-//~ Notices when a client's own tasks are delayed because their thread is busy. A timeout then says nothing about the
-//~ nodes.
-//~
-//~ All clients of a process share one thread. If 200 of them begin to wait for a lock at once, that thread has thousands of
-//~ commands to send and to read. A release that is among them may use up its timeout before its replies are read.
-
 /// A timer counts as late after this time. A command and its reply wait for the thread about five times, so with such
 /// delays the default node timeout is almost used up.
 const LATE: Duration = Duration::from_millis(50);
 
 /// How punctual the regular timers of a client's connections are.
+///
+/// It shows when the client's own tasks are delayed because their thread is busy. A timeout then says nothing about the
+/// nodes.
+///
+/// All clients of a process share one thread. If 200 of them begin to wait for a lock at once, that thread has
+/// thousands of commands to send and to read. A release that is among them may use up its timeout before its replies
+/// are read.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// When a timer has last been late.

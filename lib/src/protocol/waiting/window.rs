@@ -1,4 +1,4 @@
-//! How many requests a client may have on a group of nodes at once.
+//! How many requests a client may have on a group of nodes at once ([`Window`]), and which one goes next ([`Line`]).
 //!
 //! The time for a quorum's replies has two parts: the distance, and the time in queues of the client and the nodes. The
 //! window is as large as it can be while the second part stays short. So it is larger for nodes that are far away, and
@@ -62,8 +62,8 @@ impl Window {
             return;
         }
         if most <= SMALLEST {
-            // A quorum may be further away after a failure. But the delay may also be the queue of other clients, and all
-            // of them together must stay within the timeout.
+            // A quorum may be further away after a failure. But the delay may also be the queue of other clients, and
+            // all of them together must stay within the timeout.
             self.distance = self.distance.max(self.node_timeout / 2);
         }
         self.distance = self.distance.min(took);
@@ -110,15 +110,6 @@ impl Window {
     }
 }
 
-//~ The order in which waiting requests get their turns on the nodes: urgent ones first, and then the oldest.
-//~
-//~ But if callers cancel after a fixed time, the oldest request is always about to be cancelled, and every turn would
-//~ be wasted. So after each turn that the oldest request has wasted, some turns go to the newest requests.
-//~
-//~ Invariants:
-//~ - Requests that name the same lock keep their order within their rank.
-//~ - At most [`OVERTAKERS`] overtake for each oldest request that has had its turn. So none waits forever.
-
 /// How many of the newest requests go first after a wasted turn. That turn costs the nodes as much as two others, so
 /// with this many in between, the waste is about 6 % of their time.
 const OVERTAKERS: u32 = 32;
@@ -133,6 +124,14 @@ pub(crate) enum Rank {
 
 pub(crate) type Position = (Rank, u64);
 
+/// The order in which waiting requests get their turns on the nodes: urgent ones first, and then the oldest.
+///
+/// But if callers cancel after a fixed time, the oldest request is always about to be cancelled, and every turn would
+/// be wasted. So after each turn that the oldest request has wasted, some turns go to the newest requests.
+///
+/// Invariants:
+/// - Requests that name the same lock keep their order within their rank.
+/// - At most [`OVERTAKERS`] overtake for each oldest request that has had its turn. So none waits forever.
 pub(crate) struct Line<T> {
     requests: BTreeMap<Position, (T, Option<Resource>)>,
     /// The requests that have named a lock.

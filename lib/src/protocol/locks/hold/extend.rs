@@ -1,5 +1,5 @@
-//! The extension of one lock or entry, as a [state machine](crate::protocol::machine). The steps have the numbers of "Extend" in
-//! `docs/internals/protocol.md`.
+//! The extension of one lock or entry, as a [state machine](crate::protocol::machine). The steps have the numbers of
+//! "Extend" in `docs/internals/protocol.md`.
 //!
 //! ```text
 //!     ┌─ (Inspecting) ◀─┐ a later value
@@ -10,6 +10,8 @@
 //!
 //! In step 2, the refusal of a guarded node does not count. That node may have lost the lock, and
 //! then stored a repetition of its acquire.
+//!
+//! [`Extend`] is the machine. [`EndedRound`] reads the replies to a round, and [`CopyRetry`] plans further tries.
 //!
 //! Invariants:
 //! - The lock is stored on a node that lacks it only within its validity. So it was never free.
@@ -111,10 +113,6 @@ pub(crate) struct Extend {
     effects: Vec<Effect>,
 }
 
-fn has_expired(client: &impl HolderView, now: Moment) -> bool {
-    client.valid_until().is_some_and(|end| end <= now)
-}
-
 impl Extend {
     /// `floor` is the highest sequence number that the lock is known to have.
     pub(crate) fn new(step: Option<u64>, lease: NewLease, floor: u64, drift: Drift) -> Self {
@@ -212,8 +210,8 @@ impl Extend {
         round.extensions().map(|(remaining, _)| remaining).max().map(NewLease::AtLeast)
     }
 
-    /// Step 5: the lease for another round, after a cutoff, a value with a higher sequence number, or a time that was added
-    /// to a shorter lease.
+    /// Step 5: the lease for another round, after a cutoff, a value with a higher sequence number, or a time that was
+    /// added to a shorter lease.
     fn catch_up(&mut self, round: &EndedRound) -> Option<NewLease> {
         if round.was_cut_off() {
             self.cutoffs += 1;
@@ -473,7 +471,11 @@ impl<C: HolderView> Machine<C> for Extend {
     }
 }
 
-//~ What the replies to one round of an extension show.
+fn has_expired(client: &impl HolderView, now: Moment) -> bool {
+    client.valid_until().is_some_and(|end| end <= now)
+}
+
+// The following items say what the replies to one round of an extension show.
 
 /// The outcome, once missing replies can't change it.
 fn verdict(replies: &Replies) -> Option<HoldOutcome> {
@@ -597,18 +599,18 @@ impl EndedRound {
     }
 }
 
-//~ Decides when an extension copies its lock to the free nodes again, instead of waiting once more for nodes that were
-//~ silent.
-//~
-//~ The attempts of rivals take the free nodes for a moment, and a copy that arrives just then is refused.
-//~
-//~ Invariant: a round that ends early counts as if the nodes that were silent before had timed out again. It ends early
-//~ only if the lock may then still be held. The last round waits for those nodes.
-
 /// The back-offs before the further tries. They differ, so that they don't follow the rhythm of the rivals.
 const BACK_OFFS_MS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 /// The further tries of one extension, after its first round has failed.
+///
+/// It decides when the extension copies its lock to the free nodes again, instead of waiting once more for nodes that
+/// were silent.
+///
+/// The attempts of rivals take the free nodes for a moment, and a copy that arrives just then is refused.
+///
+/// Invariant: a round that ends early counts as if the nodes that were silent before had timed out again. It ends early
+/// only if the lock may then still be held. The last round waits for those nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct CopyRetry {
     /// Whether each node has timed out in the first round.

@@ -1,5 +1,5 @@
-//! The release of one lock or entry, as a [state machine](crate::protocol::machine). The steps have the numbers of "Release" in
-//! `docs/internals/protocol.md`.
+//! The release of one lock or entry, as a [state machine](crate::protocol::machine). The steps have the numbers of
+//! "Release" in `docs/internals/protocol.md`.
 //!
 //! ```text
 //! Deleting ─▶ (Lingering) ─┬─▶ Ended
@@ -8,8 +8,12 @@
 //!                          └─ no lock ─▶ CheckingVoters or CheckingPause ─▶ Ended
 //! ```
 //!
-//! Invariant: when a release returns, a quorum has recorded the highest sequence number that it has sent to any node. So its
-//! commands that are still under way can't delete a later acquisition.
+//! [`Release`] is the machine, and [`Bounds`] has its sequence numbers. The rules for denials decide whether it may
+//! answer that the lock was not held. [`Found`] collects what the nodes had, and [`Later`] judges values beyond the
+//! step.
+//!
+//! Invariant: when a release returns, a quorum has recorded the highest sequence number that it has sent to any node.
+//! So its commands that are still under way can't delete a later acquisition.
 
 use std::mem::replace;
 use std::time::Duration;
@@ -486,16 +490,16 @@ impl<C: HolderView> Machine<C> for Release {
     }
 }
 
-//~ Decides up to which sequence number a release deletes its owner's values.
-//~
-//~ Invariant: a release never goes beyond the step or the grant that it names. A release that names only the owner id
-//~ goes only as far as its own clock and the sequence numbers that nodes have shown it.
-
 /// The sequence number of a step may be this many microseconds ahead of the clock. A higher one is used only if a node
 /// has it, since callers could make it up.
 const MOST_AHEAD: u64 = 100_000;
 
 /// The sequence numbers of one release.
+///
+/// They decide up to which number the release deletes its owner's values.
+///
+/// Invariant: a release never goes beyond the step or the grant that it names. A release that names only the owner id
+/// goes only as far as its own clock and the sequence numbers that nodes have shown it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     /// The sequence number of its first round.
@@ -518,7 +522,8 @@ impl Bounds {
         Self { first, at_once: first, last: step }
     }
 
-    /// For a grant with this sequence number whose validity has ended. The owner may have acquired the lock again since.
+    /// For a grant with this sequence number whose validity has ended. The owner may have acquired the lock again
+    /// since.
     pub(crate) const fn of_expired_grant(number: u64) -> Self {
         Self { first: number, at_once: number, last: number }
     }
@@ -537,16 +542,16 @@ impl Bounds {
     }
 }
 
-//~ Decides whether a release may answer that the lock was not held.
-//~
-//~ Such a *denial* tells the caller that its work may have run without the lock. So a holder that releases within its
-//~ validity should not get one. The rules here choose the answer and some delays. None of them prevents a second holder.
-//~
-//~ In all examples, A holds the lock on N1 and N2, but not on N3. N1 deletes the value, and both N2 and N3 reply that
-//~ they don't have it. That looks like a lock that had expired on a quorum. But N2 may lack the value because
-//~
-//~ - the release was slow, and the next holder has deleted the value first: see [`may_have_had_it`];
-//~ - N2 has lost its data: see [`on_voters`].
+// Denials: these rules decide whether a release may answer that the lock was not held.
+//
+// Such a *denial* tells the caller that its work may have run without the lock. So a holder that releases within its
+// validity should not get one. The rules here choose the answer and some delays. None of them prevents a second holder.
+//
+// In all examples, A holds the lock on N1 and N2, but not on N3. N1 deletes the value, and both N2 and N3 reply that
+// they don't have it. That looks like a lock that had expired on a quorum. But N2 may lack the value because
+//
+// - the release was slow, and the next holder has deleted the value first: see `may_have_had_it`;
+// - N2 has lost its data: see `on_voters`.
 
 /// The clocks of two clients differ by less than this many microseconds.
 const MOST_APART: u64 = 1_000_000;
@@ -579,13 +584,6 @@ pub(crate) fn wait_for_release(node_timeout: Duration) -> Duration {
     node_timeout / 5
 }
 
-const fn is_of_connection(kind: FaultKind) -> bool {
-    matches!(
-        kind,
-        FaultKind::Timeout | FaultKind::Refused | FaultKind::Unreachable | FaultKind::Disconnected
-    )
-}
-
 /// What is known of the lock's deletion on one node.
 #[derive(Clone, Copy)]
 pub(crate) struct Deletion {
@@ -598,8 +596,9 @@ pub(crate) struct Deletion {
 /// Judges a release again whose `replies` say that the lock is not held. This time it leaves out the nodes that don't
 /// vote, as the `pings` after the release show. `None` if the outcome is not known yet.
 ///
-/// N2 has restarted empty. Its reply to the release does not show that, so the client pings all nodes. N2 does not vote,
-/// and so counts as unknown instead of absent. With N1's deletion, A may have had a quorum, and the release succeeds.
+/// N2 has restarted empty. Its reply to the release does not show that, so the client pings all nodes. N2 does not
+/// vote, and so counts as unknown instead of absent. With N1's deletion, A may have had a quorum, and the release
+/// succeeds.
 fn on_voters(
     (replies, up_to): (&Replies, u64),
     found: impl Iterator<Item = Deletion>,
@@ -617,7 +616,8 @@ fn on_voters(
         replies.votes().zip(found).zip(pings.votes()).zip(voting)
     {
         let has_failed = |vote| matches!(vote, Some(&Vote::Failed(_)));
-        // A rebuild may have stored a placeholder in place of A's value. So the node counts as unknown, although it votes.
+        // A rebuild may have stored a placeholder in place of A's value. So the node counts as unknown, although it
+        // votes.
         let is_hidden = vote.and_then(Vote::blocker) == Some(Blocker::Placeholder);
         let is_unclear =
             is_open || is_hidden || has_failed(vote) || vote.is_none() && has_failed(ping);
@@ -645,7 +645,12 @@ fn on_voters(
     }
 }
 
-//~ What the rounds of a release and their late replies have found on each node.
+const fn is_of_connection(kind: FaultKind) -> bool {
+    matches!(
+        kind,
+        FaultKind::Timeout | FaultKind::Refused | FaultKind::Unreachable | FaultKind::Disconnected
+    )
+}
 
 #[derive(Clone, Copy, Default)]
 struct OnNode {
@@ -657,6 +662,7 @@ struct OnNode {
     kept: u64,
 }
 
+/// What the rounds of a release and their late replies have found on each node.
 #[derive(Clone)]
 struct Found(SmallVec<OnNode, 5>);
 
@@ -720,11 +726,11 @@ fn deleted_acquired_at(replies: &Replies) -> impl Iterator<Item = Option<u64>> {
     })
 }
 
-//~ Judges a release that names a step, if nodes have kept values with higher sequence numbers.
-//~
-//~ Only the caller knows whether it has acquired the lock again. So the release never goes on by itself.
-
 /// What an inspection after the release has shown.
+///
+/// It judges a release that names a step, if nodes have kept values with higher sequence numbers.
+///
+/// Only the caller knows whether it has acquired the lock again. So the release never goes on by itself.
 #[derive(Clone)]
 struct Later {
     step: u64,
@@ -735,14 +741,6 @@ struct Later {
     gone: usize,
     /// Whether each node has answered without the acquisition of the step.
     lacking: Vec<bool>,
-}
-
-enum Verdict {
-    /// Nothing of the acquisition is left.
-    Ended(HoldOutcome),
-    /// Values of the acquisition are left, and the caller needs this step to release them. `is_held` says whether a
-    /// quorum may have them.
-    Rest { step: u64, is_held: bool },
 }
 
 impl Later {
@@ -800,6 +798,14 @@ impl Later {
             _ => HoldOutcome::Done,
         })
     }
+}
+
+enum Verdict {
+    /// Nothing of the acquisition is left.
+    Ended(HoldOutcome),
+    /// Values of the acquisition are left, and the caller needs this step to release them. `is_held` says whether a
+    /// quorum may have them.
+    Rest { step: u64, is_held: bool },
 }
 
 #[cfg(test)]

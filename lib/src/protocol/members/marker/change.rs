@@ -1,5 +1,8 @@
 //! The changes of a stored marker. Each is a pure function, like those of `command.rs`.
 //!
+//! [`Change`] lists the changes. An [`OldServer`] lengthens the wait of its successor, and [`Evidence`] shortens it
+//! again.
+//!
 //! Invariant: a change that depends on an earlier reading names the generation or the claim that it has seen. So
 //! it has no effect after another loss of data.
 
@@ -395,17 +398,8 @@ fn apply_command(
     });
 }
 
-//~ Lengthens a [short pause](crate::protocol::members::settings) if the new server's clock is behind that of the old one.
-
-/// Whether a marker that has survived a loss of data shows that the server's clock is behind the one that wrote it. A
-/// healthy marker is up to [`HEADROOM`] ahead.
-fn shows_clock_behind(stored: &StoredMarker, run: &ServerRun, now: WallTime) -> bool {
-    stored.marker.highest_time > now.plus(HEADROOM)
-        && stored.not_voting(run, now).is_some_and(NotVoting::needs_guard)
-        && !stored.has_only_evicted(run, now)
-}
-
-/// Gives a node that has just lost data a full pause in place of a short one, if its clock `is_behind`.
+/// Gives a node that has just lost data a full pause in place of a [short one](crate::protocol::members::settings), if
+/// its clock `is_behind` that of the old server.
 ///
 /// Tokens follow the clock. If the old primary granted a token at 12:00:20, and its successor's clock shows 12:00:05, a
 /// pause of 5 s would end with lower tokens. The floor base would also be below that token, so its holder could not
@@ -426,24 +420,32 @@ fn allow_for_clock(stored: &mut StoredMarker, is_behind: bool, now: WallTime) {
     marker.floor_base = marker.floor_base.max(floor_base);
 }
 
-//~ Lengthens the wait of a server whose predecessor may still grant locks.
-//~
-//~ A stale address leads clients to the old server for up to the stale time, and the leases that it grants then last for
-//~ up to the recovery wait. With a stale time of 150 s and a recovery wait of 30 s:
-//~
-//~ ```text
-//~ 0 s                                  150 s  152 s             182 s
-//~ ├─ look-ups may find the old server ─┼──────┼─ its leases end ─┼─▶ the successor votes
-//~ ```
-//~
-//~ That end is stored as `protected_until`, which delays each wait of any node. A new field would
-//~ avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one. In format 5,
-//~ [evidence](self) may lower it again.
-//~
-//~ Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
-//~ and restore them after a flush. So a further loss of data does not shorten the wait.
+/// Whether a marker that has survived a loss of data shows that the server's clock is behind the one that wrote it. A
+/// healthy marker is up to [`HEADROOM`] ahead.
+fn shows_clock_behind(stored: &StoredMarker, run: &ServerRun, now: WallTime) -> bool {
+    stored.marker.highest_time > now.plus(HEADROOM)
+        && stored.not_voting(run, now).is_some_and(NotVoting::needs_guard)
+        && !stored.has_only_evicted(run, now)
+}
 
 /// A client's reason to believe that an old server may still grant locks.
+///
+/// It lengthens the wait of that server's successor.
+///
+/// A stale address leads clients to the old server for up to the stale time, and the leases that it grants then last
+/// for up to the recovery wait. With a stale time of 150 s and a recovery wait of 30 s:
+///
+/// ```text
+/// 0 s                                  150 s  152 s             182 s
+/// ├─ look-ups may find the old server ─┼──────┼─ its leases end ─┼─▶ the successor votes
+/// ```
+///
+/// That end is stored as `protected_until`, which delays each wait of any node. A new field would
+/// avoid that, but 0.10.0 would drop it, whereas it obeys, keeps and restores this one. In format 5,
+/// [`Evidence`] may lower it again.
+///
+/// Invariant: the end of those leases is stored in the settings. Clients of each release compute all waits from these,
+/// and restore them after a flush. So a further loss of data does not shorten the wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OldServer {
     /// When the client first saw the present server without a vote, by that server's clock.
@@ -519,11 +521,11 @@ impl OldServer {
     }
 }
 
-//~ Shortens the long wait of a single node once a client has evidence that the old server has stopped.
-//~
-//~ Invariant: evidence never shortens what remains of an earlier wait.
-
 /// A client's evidence that some servers have stopped granting locks.
+///
+/// It shortens the long wait of a single node.
+///
+/// Invariant: evidence never shortens what remains of an earlier wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Evidence {
     pub(crate) proof: Proof,

@@ -1,8 +1,9 @@
 //! The part of a marker of format 5 that records the doubts about a pause, and the evidence that has answered them.
 //!
-//! The long wait begins at once. A client that has used the old server may then find [evidence](super::change) that this
-//! server has stopped, and shorten the wait. But it knows only its own past. Another client may have met a third server,
-//! so each client records the servers that it has met, and the evidence must cover all of them.
+//! The long wait begins at once. A client that has used the old server may then find
+//! [evidence](super::change::Evidence) that this server has stopped, and shorten the wait. But it knows only its own
+//! past. Another client may have met a third server, so each client records the servers that it has met, and the
+//! evidence must cover all of them.
 //!
 //! Invariant: a doubt that the evidence does not answer restores the long wait for good.
 

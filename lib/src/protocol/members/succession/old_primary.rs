@@ -1,6 +1,9 @@
 //! Decides whether the answers of the servers prove that a client's predecessor has stopped granting locks.
 //!
 //! `docs/internals/nodes.md` has the three proofs, and the schedule that each of their conditions rules out.
+//!
+//! [`OldPrimary`] has the proofs for one server, and [`Trail`] the servers that they must cover. [`ReplicationHistory`]
+//! keeps what one server has reported of its replicas.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -129,21 +132,22 @@ impl OldPrimary {
         if self.as_primary.followed.as_deref().is_some_and(|it| it != to.stream) {
             return Err(Gap::ThirdServer);
         }
-        // Otherwise the successor has followed another primary in between. The first replica gives a primary a new stream.
+        // Otherwise the successor has followed another primary in between. The first replica gives a primary a new
+        // stream.
         let has_voted_with = |(stream, _)| stream == &*self.as_primary.stream;
         let is_same_stream = to.former_stream.is_some_and(has_voted_with);
         if !is_same_stream && self.as_primary.backlog_start.is_some() {
             return Err(Gap::OtherData);
         }
         let followers = [self.followers(to), self.followers(from)].concat();
-        // The old primary is one of the followers, and the successor is the first of the missing replicas, unless it has
-        // joined unseen.
+        // The old primary is one of the followers, and the successor is the first of the missing replicas, unless it
+        // has joined unseen.
         let unseen = self.unseen_replicas(from);
         let missing = missing_replicas(&addresses(&self.replicas), &followers, 1);
         let mut others =
             missing.iter().skip(usize::from(unseen == Some(0))).map(|index| self.replicas[*index]);
-        // The old primary has followed no other successor, so each one has the long wait. If that has only just begun, no
-        // stale address leads there when it ends.
+        // The old primary has followed no other successor, so each one has the long wait. If that has only just begun,
+        // no stale address leads there when it ends.
         let is_recent = |it: Replica| to.asked_at < it.heard_at + self.recovery_wait() / 2;
         if is_same_stream
             && self.has_all_writes(old, present)
@@ -168,8 +172,9 @@ impl OldPrimary {
 
     /// Whether the successor has each lock of the old primary.
     ///
-    /// Both have then left the old stream at the same offset. That is also true if a full copy from a replica has rewound
-    /// the old primary. Such a copy begins a new backlog, so the old primary must still have the one from before.
+    /// Both have then left the old stream at the same offset. That is also true if a full copy from a replica has
+    /// rewound the old primary. Such a copy begins a new backlog, so the old primary must still have the one from
+    /// before.
     fn has_all_writes(&self, old: &ServerReport<'_>, present: &ServerReport<'_>) -> bool {
         let Replication { former_stream, backlog_start, is_backlog_full, .. } = old.replication;
         let reaches_back = |(start, (_, left_at))| start < left_at;
@@ -180,8 +185,8 @@ impl OldPrimary {
             && !self.recovery.evictions.shows_loss(old.counters)
     }
 
-    /// How many replicas have come to the old primary and left again since this client has last read its list. Those that
-    /// it has now have connected again after its demotion. `None` if its statistics don't show that.
+    /// How many replicas have come to the old primary and left again since this client has last read its list. Those
+    /// that it has now have connected again after its demotion. `None` if its statistics don't show that.
     fn unseen_replicas(&self, old: &Replication<'_>) -> Option<u64> {
         let connects = old.connects?.checked_sub(self.as_primary.connects?)?;
         Some(connects.saturating_sub(old.replicas.len() as u64))
@@ -210,10 +215,6 @@ impl OldPrimary {
     }
 }
 
-//~ The servers that a client has met since its predecessor, and their replicas.
-//~
-//~ Any of them may still grant locks, so evidence must cover all of them.
-
 /// Even an idle client reads the marker more often than this. So a client that has not done so was suspended.
 const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 
@@ -229,8 +230,8 @@ struct Run {
 }
 
 impl Run {
-    /// The last moment at which it was a primary, and a look-up has found it. An open connection alone says nothing about
-    /// the address.
+    /// The last moment at which it was a primary, and a look-up has found it. An open connection alone says nothing
+    /// about the address.
     fn in_use_at(&self) -> Moment {
         let as_primary = self.history.as_primary.as_ref().map(|it| it.asked_at);
         as_primary.min(self.visit.as_ref().map(|it| it.found_at)).unwrap_or_default()
@@ -246,6 +247,9 @@ struct Voter {
     floor_base: FencingToken,
 }
 
+/// The servers that a client has met since its predecessor, and their replicas.
+///
+/// Any of them may still grant locks, so evidence must cover all of them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trail {
     /// The predecessor, if evidence can shorten the pause of its successor.
@@ -334,8 +338,8 @@ impl Trail {
         self.servers.split_last().map_or_default(|(_, earlier)| earlier.to_vec())
     }
 
-    /// The replicas of the earlier runs, from the last one that was heard to the first. One that has followed several of
-    /// these runs counts once.
+    /// The replicas of the earlier runs, from the last one that was heard to the first. One that has followed several
+    /// of these runs counts once.
     fn replicas(&self, stale_time: Duration) -> Vec<Replica> {
         let mut all = Vec::<Replica>::new();
         for run in self.runs.iter().rev().filter(|it| it.id != self.present) {
@@ -391,7 +395,7 @@ impl Trail {
     }
 }
 
-//~ What a client has seen of one server's part in replication.
+// The following types record what a client has seen of one server's part in replication.
 
 /// A client remembers at most so many replicas of one server.
 const MOST_REPLICAS: usize = 64;
@@ -527,7 +531,8 @@ mod trail_tests {
         Marked { time: WallTime::from_micros(9), run: ServerRun::new(run), stored }
     }
 
-    /// The run `old` has the replicas 1 and 2 at 0 s, and only the first at `last`. The client notices its end at `end`.
+    /// The run `old` has the replicas 1 and 2 at 0 s, and only the first at `last`. The client notices its end at
+    /// `end`.
     fn after_loss(last: u64, end: u64) -> Trail {
         let (mut trail, run_id) = (Trail::default(), Arc::from("old"));
         for (time, addresses) in [(0, &[1, 2][..]), (last, &[1])] {

@@ -19,8 +19,8 @@ fn moment() -> Moment {
     Moment::from_origin(Duration::from_secs(500))
 }
 
-/// From a run id, a promotion, a generation, and `votes`, `waits`, `lost` or `empty`. A number after these is the last one
-/// of an IP address that a name has led to. Further words describe the way and the server.
+/// From a run id, a promotion, a generation, and `votes`, `waits`, `lost` or `empty`. A number after these is the last
+/// one of an IP address that a name has led to. Further words describe the way and the server.
 fn server(text: &str) -> Meeting {
     let [id, promotion, own, state, rest @ ..] = &text.split(' ').collect::<Vec<_>>()[..] else {
         panic!("{text}")
