@@ -446,7 +446,7 @@ impl QueuePlace {
     /// after its wait has ended, until it expires. `None` if the text is not that of a place.
     pub fn new(text: Option<&str>, continues: bool) -> Option<Self> {
         let turn = match text {
-            Some(text) => Some(parse(text)?),
+            Some(text) => Some(parse_place(text)?),
             None => None,
         };
         Some(Self(Arc::new(Mutex::new(State { turn, continues, has_timed_out: false }))))
@@ -498,7 +498,7 @@ struct State {
     has_timed_out: bool,
 }
 
-fn parse(text: &str) -> Option<Turn> {
+fn parse_place(text: &str) -> Option<Turn> {
     if text.len() != 32 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
     }
@@ -548,7 +548,7 @@ impl ProcessNote {
     /// By the builder's `setting`. A simulation gets none by default, since its seeds must replay in another process.
     pub(crate) fn new(setting: Option<bool>, is_simulated: bool) -> Option<Self> {
         setting.unwrap_or(!is_simulated).then(|| Self {
-            text: text(&host(), std::process::id()).into(),
+            text: note_text(&host(), std::process::id()).into(),
             is_for_all_guards: setting.is_some(),
         })
     }
@@ -559,7 +559,7 @@ impl ProcessNote {
     }
 }
 
-fn text(host: &str, process: u32) -> String {
+fn note_text(host: &str, process: u32) -> String {
     let (host, end) = (host.replace(char::is_control, "_"), format!(" pid {process}"));
     format!("{}{end}", &host[..host.floor_char_boundary(MAX_NOTE_BYTES - end.len())])
 }
@@ -580,7 +580,7 @@ mod tests {
 
     #[test]
     fn a_long_host_is_shortened_and_the_process_id_stays() {
-        let note = text(&"ä".repeat(100), 42_424);
+        let note = note_text(&"ä".repeat(100), 42_424);
         assert!(note.len() == MAX_NOTE_BYTES - 1 && note.ends_with("ä pid 42424"), "{note}");
     }
 }

@@ -291,7 +291,7 @@ pub enum ConfigError {
         problem: String,
     },
     /// Servers that can't be nodes of this cluster, and are needed.
-    #[display("{}", of_unfit(need, nodes))]
+    #[display("{}", unfit_message(need, nodes))]
     UnfitNodes {
         /// The purpose that they are needed for.
         need: &'static str,
@@ -459,7 +459,7 @@ fn unavailable(report: &Report) -> String {
              the future was not polled. Try again, or take a longer lease ({report})"
         );
     }
-    of_outage(report)
+    outage_message(report)
 }
 
 /// Whether no node was asked, since too many commands wait for each.
@@ -495,7 +495,7 @@ pub(crate) const FOR_LOCKS: &str = "no quorum of the nodes can be used";
 pub const MAY_HAVE_LOST: &str = "is new or may have lost data";
 
 /// Why too few nodes grant locks.
-fn of_outage(report: &Report) -> String {
+fn outage_message(report: &Report) -> String {
     let (all, votes) = (report.nodes.len(), report.nodes.iter());
     let problems = grouped(votes.filter_map(|(node, vote)| match vote.as_ref()? {
         // Such a node answers, so the cause is elsewhere.
@@ -536,7 +536,7 @@ pub(crate) fn paused(left: Option<Duration>) -> String {
 }
 
 /// Why these servers can't be used for this `need`.
-fn of_unfit(need: &str, nodes: &[(NodeId, String)]) -> String {
+fn unfit_message(need: &str, nodes: &[(NodeId, String)]) -> String {
     let problems = grouped(nodes.iter().map(|(node, problem)| {
         let said = problem.strip_prefix("it ");
         (node, said.map_or_else(|| format!("can't be used: {problem}"), str::to_owned))

@@ -2,7 +2,7 @@
 //!
 //! They run on the library's [`thread`], so that a busy [`application`] does not delay them. Some clients stay in the
 //! runtime that has built them, such as those with custom nodes. [`Runner`] names these ways, and what the
-//! [watchdog](thread::watch) does for each.
+//! [watchdog](thread::watchdog) does for each.
 //!
 //! At the end of `main`, guards are dropped just before the process exits. So the shutdown of the application's runtime
 //! waits for a moment until the nodes have responded. If it drops tasks of the client, they start again on the
@@ -157,7 +157,7 @@ impl Background {
     /// Gives a check to the [`watchdog`], if the client is watched.
     pub(crate) fn watch(&self, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
         if self.runner.is_watched() {
-            thread::watch(self.runtime.clone(), check);
+            thread::watchdog::watch(self.runtime.clone(), check);
         }
     }
 

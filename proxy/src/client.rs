@@ -1,8 +1,7 @@
 //! The lock client of the commands. It uses the Redis nodes directly, through the library, or a proxy. The
 //! requests, responses and errors are those of the HTTP API in both cases.
 //!
-//! [`LockClient`] is the client for one lock, and [`ListClient`] lists locks. The last functions notice that a command
-//! under `everlock lock` waits for a lock that is held for it.
+//! [`LockClient`] is the client for one lock, and [`ListClient`] lists locks.
 //!
 //! Invariant: a validity never ends later than on the nodes. The clock also counts the time during which
 //! the machine is suspended.
@@ -10,6 +9,7 @@
 #![allow(clippy::doc_markdown, reason = "the help is made from the comments of arguments")]
 
 mod args;
+pub(crate) mod nesting;
 mod nodes;
 mod owner;
 mod policy;
@@ -19,7 +19,6 @@ pub(crate) mod waiting;
 use std::time::Duration;
 
 use clap::Args;
-use data_encoding::HEXLOWER;
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
 use everlock::internal::{LONGEST_MAX_LEASE, MAX_DELAY, MAX_PERMITS, MIN_LEASE, Schedule};
@@ -29,7 +28,6 @@ use everlock_http_api::{
     AcquireResponse, HAS_ENDED, ListResponse, NOT_HELD, RevokeResponse, RunEnd, StatusResponse,
     millis, millis_up,
 };
-use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 pub(crate) use self::args::{ClientArgs, KeyArgs, MAX_NOTE_BYTES, ProxyArgs, note};
@@ -539,31 +537,4 @@ impl ListClient {
             }
         }
     }
-}
-
-// These functions notice that a command under `everlock lock` waits for a lock that is held for it.
-
-/// Lists the locks of all `everlock lock` around a process. It has hashes, since a variable has a size limit.
-pub(crate) const VARIABLE: &str = "EVERLOCK_ENCLOSING";
-
-/// The value of [`VARIABLE`] for a command under this lock.
-pub(crate) fn with(lock: &Lock) -> String {
-    let own = lock.keys().map(|key| entry(key, lock.is_shared()));
-    enclosing().into_iter().chain(own).collect::<Vec<_>>().join(" ")
-}
-
-/// The key of this lock that an `everlock lock` around this process holds, unless both can hold it.
-fn conflict(lock: &Lock) -> Option<&str> {
-    let enclosing = enclosing();
-    let is_held = |key, is_shared| enclosing.contains(&entry(key, is_shared));
-    lock.keys().find(|key| is_held(key, false) || (!lock.is_shared() && is_held(key, true)))
-}
-
-fn enclosing() -> Vec<String> {
-    std::env::var(VARIABLE).unwrap_or_default().split_whitespace().map(str::to_owned).collect()
-}
-
-fn entry(key: &str, is_shared: bool) -> String {
-    let hash = HEXLOWER.encode(&digest(&SHA256, key.as_bytes()).as_ref()[..8]);
-    if is_shared { hash + "+" } else { hash }
 }

@@ -255,8 +255,9 @@ async fn with_field(field: &str, command: impl Future<Output = Exit>) -> Exit {
 
 /// Warns about each variable in quotes. This comes first, since it may explain why a value is refused.
 fn warn_about_quotes() {
-    let warnings = std::env::vars_os()
-        .filter_map(|(name, value)| settings::sources::warning(name.to_str()?, value.to_str()?));
+    let warnings = std::env::vars_os().filter_map(|(name, value)| {
+        settings::sources::quotes_warning(name.to_str()?, value.to_str()?)
+    });
     for warning in warnings {
         output::print_stderr(&format!("warning: {warning}"));
     }

@@ -45,7 +45,7 @@ use crate::names::NodeId;
 use crate::node::Node;
 use crate::node::memory::MemoryNode;
 #[cfg(feature = "test-util")]
-use crate::node::redis::codec::of_connect;
+use crate::node::redis::codec::fault_of_connect;
 use crate::node::redis::{
     Asker, ClientCertificates, Connect, Endpoint, HashSlots, Located, RedisNode, Target,
     check_certificates, from_function,
@@ -1101,9 +1101,10 @@ where
     Arc::new(move || {
         let opening = open();
         let connecting = async move {
-            let (socket, address) = opening.await.map_err(|it| of_connect(&it.into()))?;
+            let (socket, address) = opening.await.map_err(|it| fault_of_connect(&it.into()))?;
             let listener = Listener::same_connection();
-            let redis = log_in(socket, listener.clone()).await.map_err(|it| of_connect(&it))?;
+            let redis =
+                log_in(socket, listener.clone()).await.map_err(|it| fault_of_connect(&it))?;
             Ok(Link {
                 redis,
                 listener,

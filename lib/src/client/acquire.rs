@@ -189,7 +189,7 @@ impl Acquirer {
         let clock = &self.first().env.clock;
         let deadline = clock.now() + spec.wait.longest();
         let (owner, role) =
-            (Some(spec.owner_id(&self.first().env)), part(false, Adoption::Deferred));
+            (Some(spec.owner_id(&self.first().env)), role_of_part(false, Adoption::Deferred));
         let spec = Spec { owner, role, ..*spec };
         // The lock that the request has waited for, by its index.
         let mut awaited: Option<(usize, Acquired)> = None;
@@ -202,7 +202,7 @@ impl Acquirer {
             }
             let started = clock.now();
             let Err((index, error)) = self.complete(&locks, &mut held, &spec, &state).await else {
-                if let Some(grant) = join(held) {
+                if let Some(grant) = join_grants(held) {
                     return Ok(grant);
                 }
                 if self.first().remaining(deadline).is_zero() {
@@ -246,7 +246,7 @@ impl Acquirer {
     ) -> Result<(), (usize, Error)> {
         for adoption in [Adoption::Deferred, Adoption::AtOnce] {
             let holds_other = held.iter().any(Option::is_some);
-            let once = Box::new(Spec { role: part(holds_other, adoption), ..spec.once() });
+            let once = Box::new(Spec { role: role_of_part(holds_other, adoption), ..spec.once() });
             let tries = locks.iter().zip(&mut *held).map(async |(names, lock)| {
                 lock.take_if(|lock| adoption == Adoption::AtOnce && lock.is_adoptable());
                 if lock.is_none() {
@@ -273,7 +273,7 @@ impl Acquirer {
         let mut order: Vec<_> = locks.iter().zip(&mut held).collect();
         order.sort_by(|((_, one), _), ((_, other), _)| one.cmp(other));
         for (index, (names, lock)) in order.into_iter().enumerate() {
-            let role = part(index > 0, Adoption::Deferred);
+            let role = role_of_part(index > 0, Adoption::Deferred);
             let waiting = Box::new(Spec { role, ..spec.within(self.first().remaining(deadline)) });
             *lock = Some(self.acquire_key(names.clone(), waiting, state.clone()).await.ok()?);
             deadline = deadline.min(self.first().now() + LONGEST_KEEP.min(spec.lease / 2));
@@ -286,12 +286,12 @@ impl Acquirer {
             let once = Box::new(Spec { role, ..spec.once() });
             self.acquire_key(names.clone(), once, state.clone()).await.ok()
         });
-        join(join_all(again).await)
+        join_grants(join_all(again).await)
     }
 }
 
 /// One grant for all of these locks. `None` if any has too little validity.
-fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
+fn join_grants(held: Vec<Option<Acquired>>) -> Option<Tentative> {
     let held = held.into_iter().map(|lock| lock.filter(|it| it.is_valid() && !it.is_adoptable()));
     let held: Vec<_> = held.collect::<Option<_>>()?;
     let mut grants = held.iter().map(|lock| lock.grant().clone());
@@ -300,7 +300,7 @@ fn join(held: Vec<Option<Acquired>>) -> Option<Tentative> {
 }
 
 /// The role of the request for one of the locks.
-const fn part(holds_other: bool, adoption: Adoption) -> Role {
+const fn role_of_part(holds_other: bool, adoption: Adoption) -> Role {
     Role::Part { holds_other, adoption, renews: None }
 }
 

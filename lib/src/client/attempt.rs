@@ -535,7 +535,7 @@ impl AttemptContext {
 }
 
 /// All nodes are asked again after this time, since others may be faster now.
-const MAX_AGE: Duration = Duration::from_secs(1);
+const FIRST_QUORUM_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// The nodes that a client asks first: those that formed the last quorum, with one bit for each.
 ///
@@ -548,7 +548,7 @@ impl FirstQuorum {
     /// The nodes to ask first; `None` if all nodes must be asked at once.
     pub(crate) fn get(&self, now: Moment) -> Option<u64> {
         let last = *self.0.lock();
-        last.filter(|(_, since)| now < *since + MAX_AGE).map(|(nodes, _)| nodes)
+        last.filter(|(_, since)| now < *since + FIRST_QUORUM_MAX_AGE).map(|(nodes, _)| nodes)
     }
 
     /// Records the result of a round. `first` has the nodes that were asked first, or is `None` if all were asked at

@@ -4,7 +4,7 @@
 //! This is the lowest part of the client. It sends commands and collects replies, and keeps no state about any lock.
 //!
 //! The methods of a [`Group`] send commands, bound leases, read markers and locks, keep the token clock, probe the
-//! nodes and repeat requests. The task [`run`] maintains the nodes, and [`PerGroup`] finds the part of the client that
+//! nodes and repeat requests. The task [`maintain`] maintains the nodes, and [`PerGroup`] finds the part of the client that
 //! serves a lock's group.
 
 pub(crate) mod concurrency;
@@ -75,7 +75,7 @@ impl Group {
             group.env.maintenance_due.notify_one();
         }
         let weak = Arc::downgrade(&group);
-        group.env.background.spawn(move || run(Weak::clone(&weak)));
+        group.env.background.spawn(move || maintain(Weak::clone(&weak)));
         Ok(group)
     }
 
@@ -321,7 +321,7 @@ impl Group {
         if nodes.iter().flatten().count() < self.quorum() {
             return Err(self.too_few(nodes.into_iter().filter_map(Result::err)));
         }
-        Ok(inspect::holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum()))
+        Ok(inspect::share_holders(nodes.iter().flatten().map(Vec::as_slice), self.quorum()))
     }
 
     /// Inspects the owner's lock or entry on all nodes, until the replies are `enough`.
@@ -501,7 +501,7 @@ impl Group {
 
 /// Together, these give the shared thread a second to connect again.
 const MAX_REPETITIONS: u32 = 40;
-const INTERVAL: Duration = Duration::from_millis(25);
+const REPEAT_INTERVAL: Duration = Duration::from_millis(25);
 /// How often a request is repeated if the client's own backlog has made it time out.
 const MAX_REPETITIONS_IN_BACKLOG: u32 = 5;
 
@@ -535,7 +535,7 @@ impl Group {
                 Err(error) if self.is_cut_off(&error) => {}
                 result => return result,
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(REPEAT_INTERVAL).await;
         }
         request().await
     }
@@ -604,7 +604,7 @@ const LONGEST_BACK_OFF: Duration = Duration::from_secs(10);
 ///
 /// It makes a round of `cluster/maintenance.rs` every few seconds, and soon after a vote that did not count. While a
 /// node waits, the rounds are more frequent. A rebuild runs beside them.
-pub(crate) async fn run(group: Weak<Group>) {
+pub(crate) async fn maintain(group: Weak<Group>) {
     let mut rebuild = Box::pin(Fuse::terminated());
     let (mut interval, mut backoff) = (LONGEST_INTERVAL, SHORTEST_BACK_OFF);
     // While the task sleeps, it must not keep the client or its nodes alive.

@@ -725,7 +725,7 @@ type Key = (OwnerId, Resource);
 ///   lost at the grant. An invalid request makes no claim, so it ends no guard.
 /// - Of such requests that overlap in time, only the one that ends last gets a guard.
 #[derive(Default)]
-pub(crate) struct Owners(Mutex<State>);
+pub(crate) struct Owners(Mutex<OwnerTable>);
 
 impl Owners {
     /// Records that a request for a guard begins, and marks the earlier guards with its owner id and one of its names
@@ -766,13 +766,13 @@ impl Owners {
 }
 
 #[derive(Default)]
-struct State {
+struct OwnerTable {
     guards: HashMap<Key, Weak<Holding>, RandomState>,
     /// The number of requests in progress.
     claims: HashMap<Key, usize, RandomState>,
 }
 
-impl State {
+impl OwnerTable {
     fn end_claim(&mut self, keys: &[Key]) {
         for key in keys {
             match self.claims.get_mut(key) {

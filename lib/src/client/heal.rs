@@ -175,7 +175,9 @@ impl Agenda {
         *present = Arc::downgrade(&table);
         drop(present);
         let healer = Weak::clone(&self.healer);
-        self.environment.background.spawn(move || run(Arc::clone(&table), Weak::clone(&healer)));
+        self.environment
+            .background
+            .spawn(move || run_chores(Arc::clone(&table), Weak::clone(&healer)));
     }
 }
 
@@ -226,7 +228,7 @@ impl Chores {
 
 /// Does the chores until the table is empty. The reference to the healer is weak, so that chores that wait don't keep
 /// the client alive.
-async fn run(table: Arc<Table>, healer: Weak<Healer>) {
+async fn run_chores(table: Arc<Table>, healer: Weak<Healer>) {
     let (mut running, mut last_begun) = (FuturesUnordered::new(), 0);
     loop {
         for (&number, chore) in table.chores.lock().all.range(last_begun + 1..) {

@@ -99,7 +99,7 @@ impl Jobs {
         lease: Duration,
     ) -> Result<(), Error> {
         let (lock, owner) = (&grant.key, &grant.owner);
-        let (group, key) = (self.groups.of(lock), job::key(lock)?);
+        let (group, key) = (self.groups.of(lock), job::record_key(lock)?);
         let found = read_patiently(group, [key.clone(), lock.clone()]).await.ok();
         // The request may be the repetition of one that was granted.
         let since = found.as_ref().and_then(|[_, seen]| held_since(group, seen, owner));
@@ -112,7 +112,7 @@ impl Jobs {
         let Some([last, _]) = found else { return Ok(()) };
         let last = Record::latest(&Vec::from_iter(&last));
         if !last.as_ref().is_some_and(|last| last.has(start)) {
-            write(group, key, &Record::begin(start, last.as_ref()), job).await;
+            write_record(group, key, &Record::begin(start, last.as_ref()), job).await;
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl Jobs {
         if !is_standby && self.hold(first.clone(), owner, whole).await?.is_some() {
             return Ok(0);
         }
-        let [first] = read(group, [first]).await?;
+        let [first] = read_keys(group, [first]).await?;
         let rest = owner_of(group, &first).and_then(|owner| owner.remaining());
         if let Some(rest) = rest.filter(|rest| !is_standby || job.admits_standby(*rest)) {
             for retry in 1..=job.retries {
@@ -172,7 +172,7 @@ impl Jobs {
         let key = self.groups.first().namespace.key(name)?;
         let group = self.groups.of(&key);
         let keys = [try_key(&key, 0)?, try_key(&key, job.retries)?, key];
-        let [first, last, lock] = read(group, keys).await?;
+        let [first, last, lock] = read_keys(group, keys).await?;
         let occupancy = match owner_of(group, &lock) {
             Some(owner) if owner.copies[0].kind == ListedKind::Exclusive => owner
                 .acquired_at()
@@ -210,7 +210,7 @@ impl Jobs {
     /// lock.
     pub(crate) async fn record_end(&self, end: End<'_>) -> Result<Vec<Seen>, Error> {
         let End { lock, owner, job, outcome, .. } = end;
-        let (group, key) = (self.groups.of(lock), job::key(lock)?);
+        let (group, key) = (self.groups.of(lock), job::record_key(lock)?);
         let [last, seen] = read_patiently(group, [key.clone(), lock.clone()]).await?;
         let own = match Record::latest(&Vec::from_iter(&last)) {
             Some(last) if last.is_of(lock, owner.as_str()) => Some(last),
@@ -221,7 +221,7 @@ impl Jobs {
             }),
         };
         if let Some(record) = own {
-            write(group, key, &record.end(outcome, group.number()), job).await;
+            write_record(group, key, &record.end(outcome, group.number()), job).await;
         }
         Ok(seen)
     }
@@ -277,7 +277,10 @@ fn held_since(group: &Group, seen: &[Seen], owner: &OwnerId) -> Option<u64> {
 }
 
 /// What each node that answers has under these keys. It reads them in one step. Fails unless these nodes are a quorum.
-async fn read<const N: usize>(group: &Group, keys: [Resource; N]) -> Result<[Vec<Seen>; N], Error> {
+async fn read_keys<const N: usize>(
+    group: &Group,
+    keys: [Resource; N],
+) -> Result<[Vec<Seen>; N], Error> {
     let nodes: Vec<_> = (0..group.nodes.len()).collect();
     let (answers, failures) =
         group.survey(&nodes, &Arc::from(keys), group.env.settings.node_timeout).await;
@@ -287,19 +290,19 @@ async fn read<const N: usize>(group: &Group, keys: [Resource; N]) -> Result<[Vec
     Ok(std::array::from_fn(|index| answers.iter().map(|node| node[index].clone()).collect()))
 }
 
-/// Like [`read`], with a second attempt. The first one on a connection also loads a script, and may be too slow.
+/// Like [`read_keys`], with a second attempt. The first one on a connection also loads a script, and may be too slow.
 async fn read_patiently<const N: usize>(
     group: &Group,
     keys: [Resource; N],
 ) -> Result<[Vec<Seen>; N], Error> {
-    match read(group, keys.clone()).await {
-        Err(_) => read(group, keys).await,
+    match read_keys(group, keys.clone()).await {
+        Err(_) => read_keys(group, keys).await,
         found => found,
     }
 }
 
 /// Sends a record to all nodes, and waits for a quorum. A failure is ignored.
-async fn write(group: &Group, key: Resource, record: &Record, job: Schedule) {
+async fn write_record(group: &Group, key: Resource, record: &Record, job: Schedule) {
     let is_stored = |replies: &Replies| {
         let stored = replies.votes().filter(|it| matches!(it, Some(Vote::Granted | Vote::Exists)));
         stored.count() >= group.quorum()
@@ -309,8 +312,8 @@ async fn write(group: &Group, key: Resource, record: &Record, job: Schedule) {
 
 /// The last run of a lock, if it has a record. Fails if too few nodes answer.
 pub(crate) async fn last_run(group: &Group, lock: &Resource) -> Result<Option<LastRun>, Error> {
-    let Ok(key) = job::key(lock) else { return Ok(None) };
-    let [record, seen] = read(group, [key, lock.clone()]).await?;
+    let Ok(key) = job::record_key(lock) else { return Ok(None) };
+    let [record, seen] = read_keys(group, [key, lock.clone()]).await?;
     let record = Record::latest(&Vec::from_iter(&record));
     Ok(record.map(|record| record.shown(lock, &Vec::from_iter(&seen), group.number())))
 }
@@ -326,7 +329,7 @@ pub(crate) async fn last_runs(
         if keys.is_empty() { Vec::new() } else { group.survey(nodes, &keys, timeout).await.0 }
     };
     let all: Vec<_> =
-        locks.iter().filter_map(|lock| Some([job::key(lock).ok()?, lock.clone()])).collect();
+        locks.iter().filter_map(|lock| Some([job::record_key(lock).ok()?, lock.clone()])).collect();
     // Few locks are jobs, so only these are read again together with their records.
     let found = read(all.iter().map(|[key, _]| key.clone()).collect()).await;
     let is_job = |index: &usize| found.iter().any(|node| !node[*index].holders.is_empty());

@@ -235,14 +235,14 @@ impl Waiters {
 
 /// A patient request that tries only once still outlasts an outage of this length, as the request of an HTTP client
 /// does.
-const GRACE: Duration = Duration::from_millis(1_500);
+const OUTAGE_GRACE: Duration = Duration::from_millis(1_500);
 
 /// Continues a request that has got no decision, for as long as `protocol/waiting/retry.rs` says.
 impl Waiters {
     fn outage_retry(&self, request: &Request) -> OutageRetry {
         let settings = &self.group().env.settings;
         if request.spec.wait.is_single_try() {
-            let grace = request.spec.is_patient.then_some(GRACE);
+            let grace = request.spec.is_patient.then_some(OUTAGE_GRACE);
             let patient_until =
                 request.began + settings.given_patience.or(grace).unwrap_or_default();
             let reconnects = request.spec.caller.outlasts() == Outlasts::Everything
@@ -337,7 +337,7 @@ fn obstacle(request: &Request, error: &Error) -> Option<Obstacle> {
 /// Whether it is useless for a patient request to go on after this report: a setting is wrong, or the request tries
 /// only once and the pause is too long.
 fn is_hopeless(request: &Request, report: &Report) -> bool {
-    let is_paused_for_long = || report.votes_in().is_some_and(|left| left > GRACE);
+    let is_paused_for_long = || report.votes_in().is_some_and(|left| left > OUTAGE_GRACE);
     report.needs_remedy() || request.spec.wait.is_single_try() && is_paused_for_long()
 }
 
@@ -530,7 +530,7 @@ impl SentReservation {
 
 impl Drop for SentReservation {
     fn drop(&mut self) {
-        remove(&self.request, self.turn, self.limit);
+        remove_reservation(&self.request, self.turn, self.limit);
     }
 }
 
@@ -550,12 +550,12 @@ impl Drop for EarlierReservation<'_> {
         if let Some(limit) =
             self.0.spec.want.access().map_or(Some(0), |it| it.limit_for_others(true))
         {
-            remove(self.0, self.1, limit);
+            remove_reservation(self.0, self.1, limit);
         }
     }
 }
 
-fn remove(request: &Request, turn: Turn, limit: u16) {
+fn remove_reservation(request: &Request, turn: Turn, limit: u16) {
     if !request.reservation.is_handed_over() {
         let leave = Op::RemoveReservation { lock: request.goal.key.clone(), turn, limit };
         for node in 0..request.group().nodes.len() {

@@ -829,7 +829,7 @@ mod tests {
 
     #[test]
     fn the_later_revocation_stays_in_whichever_order_the_groups_answer() {
-        let name = stored::key(&Resource::new("r").unwrap(), "a");
+        let name = stored::revocation_key(&Resource::new("r").unwrap(), "a");
         let stored = |number, seconds| StoredLock {
             value: (Entry::Pinned { number, since: number }.head() + stored::OWNER).into_bytes(),
             lease: Duration::from_secs(seconds),

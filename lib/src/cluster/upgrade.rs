@@ -364,7 +364,7 @@ async fn convert(group: &Cluster, cluster: &ClusterInfo, nodes: &mut Nodes) {
         if let Some((server, reading)) = found.server.as_mut().zip(unfinished(node)) {
             format2::finish(server, &reading.marked.run).await?;
         }
-        if left.contains(&node) { Err(format2::left()) } else { Ok(Some(())) }
+        if left.contains(&node) { Err(format2::unconverted_fault()) } else { Ok(Some(())) }
     })
     .await;
 }
@@ -446,7 +446,7 @@ async fn convert_permits(nodes: &mut Nodes, all: Markers<'_>) -> Vec<usize> {
         Some((node, Member { server, votes: all.votes(node), fault: None, has_unconverted: false }))
     });
     let (indexes, mut members): (Vec<_>, Vec<_>) = members.unzip();
-    format2::convert(&mut members, quorum).await;
+    format2::convert_permits(&mut members, quorum).await;
     let ends: Vec<_> = members.into_iter().map(|it| (it.fault, it.has_unconverted)).collect();
     let mut left = Vec::new();
     for (node, (fault, has_unconverted)) in indexes.into_iter().zip(ends) {

@@ -23,7 +23,8 @@ use crate::protocol::validity::LossReason;
 use crate::runtime::application::Application;
 use crate::runtime::movable::MovableTasks;
 use crate::runtime::renewal::{Renewal, Renewed};
-use crate::runtime::thread::{self, GRACE, OVERDUE_AFTER, call_handlers, is_own_thread, let_go};
+use crate::runtime::thread::watchdog::{self, GRACE, OVERDUE_AFTER};
+use crate::runtime::thread::{call_handlers, is_own_thread, let_go};
 use crate::runtime::{Background, LONGEST_WAIT, Origin, Runner, Scope};
 
 /// A call to the backend that takes longer has failed. [`Backend`] documents it.
@@ -244,7 +245,7 @@ impl<B: Backend> Shared<B> {
     /// Gives a check to the watchdog, unless the lease has the clock of a test.
     fn watch(&self, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
         if self.clock.is_system_clock() {
-            thread::watch(Handle::current(), check);
+            watchdog::watch(Handle::current(), check);
         }
     }
 

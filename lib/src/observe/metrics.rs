@@ -33,7 +33,7 @@ use super::observer::{AcquireOutcome, AttemptOutcome, Event, Observer};
 use crate::names::NodeId;
 use crate::observer::health::{ClusterMonitor, NodeHealth};
 use crate::protocol::quorum::HoldOutcome;
-use crate::protocol::vote::{FaultKind, Vote, is_warning};
+use crate::protocol::vote::{FaultKind, Vote, is_look_up_warning};
 
 static METADATA: Metadata<'static> =
     Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
@@ -282,7 +282,7 @@ impl MetricsByNode {
             }
             Event::NodeUp { node, warnings, .. } => {
                 if let Some(node) = self.node(node) {
-                    set(&node.look_ups_fail, warnings.iter().any(|it| is_warning(it)));
+                    set(&node.look_ups_fail, warnings.iter().any(|it| is_look_up_warning(it)));
                 }
             }
             Event::NodeDown { node, .. } => {

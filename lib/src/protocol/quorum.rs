@@ -714,7 +714,7 @@ impl VoteCount {
         }
         let granted = self.replies.confirmed().count;
         if !self.is_quorum(granted)? {
-            is_needed(&self.replies)?;
+            needs_adoption(&self.replies)?;
             let failure = self.why_failed(granted, now);
             // The missing replies to a conversion may still show that the owner has no lock.
             let (absent, pending) = (
@@ -880,7 +880,7 @@ pub(crate) enum Adoption {
 
 /// Whether a round needs its owner's earlier values for a quorum, and has found enough of them. `None` if that depends
 /// on missing replies.
-pub(crate) fn is_needed(replies: &Replies) -> Option<bool> {
+pub(crate) fn needs_adoption(replies: &Replies) -> Option<bool> {
     let Some(Support { earlier, taken, willing, .. }) = Support::of(replies) else {
         return Some(false);
     };
@@ -960,7 +960,7 @@ impl Wanted {
     pub(crate) fn follow(&mut self, replies: &Replies, refused: bool) -> bool {
         let before = discriminant(self);
         if !refused && *self != Self::Others {
-            *self = permits(replies).map_or_else(|| take(self), Self::Own);
+            *self = earlier_permits(replies).map_or_else(|| take(self), Self::Own);
         } else if matches!(self, Self::Own(_)) {
             let is_useless = |vote: &&Vote| {
                 matches!(vote, Vote::Newer { .. } | Vote::Failed(_) | Vote::Guarded { .. })
@@ -980,7 +980,7 @@ impl Wanted {
 }
 
 /// The permits of the owner's earlier entries.
-fn permits(replies: &Replies) -> Option<Vec<u16>> {
+fn earlier_permits(replies: &Replies) -> Option<Vec<u16>> {
     Some(Support::of(replies)?.permits?.numbers.clone()).filter(|numbers| !numbers.is_empty())
 }
 
@@ -1157,7 +1157,7 @@ mod tests {
                 };
                 replies.record(node, Reply::without_clock(vote), Moment::default());
             }
-            assert_eq!(is_needed(&replies), expected, "{nodes}");
+            assert_eq!(needs_adoption(&replies), expected, "{nodes}");
         }
     }
 
@@ -1191,8 +1191,11 @@ mod tests {
                     Details { permits: (kind != "r").then(|| shown.into()), ..Details::default() };
                 replies.record_with(node, Reply::without_clock(vote), details, Moment::default());
             }
-            let found =
-                (is_needed(&replies), permits(&replies).unwrap_or_default(), strays(&replies));
+            let found = (
+                needs_adoption(&replies),
+                earlier_permits(&replies).unwrap_or_default(),
+                strays(&replies),
+            );
             assert_eq!(found, (expected, digits(wanted), stray), "{nodes}");
         }
     }

@@ -346,7 +346,7 @@ impl<'a> NextOwner<'a> {
 }
 
 /// A Lua pattern that finds the time and the value of the next owner in the owner of a placeholder.
-pub(crate) fn lua_pattern() -> String {
+pub(crate) fn next_owner_pattern() -> String {
     format!("{BEFORE_TIME}(%d+){BEFORE_OWNER}(.*)")
 }
 
@@ -368,7 +368,7 @@ pub(crate) fn whole_millis(minimum: Duration) -> Duration {
 
 /// The rest of a minimum that began at `acquired_at`, when the token clock reads `number`. It is rounded up to whole
 /// milliseconds.
-pub(crate) fn rest(minimum: Duration, acquired_at: u64, number: u64) -> Duration {
+pub(crate) fn rest_of_minimum(minimum: Duration, acquired_at: u64, number: u64) -> Duration {
     minimum.saturating_sub(Duration::from_millis(number.saturating_sub(acquired_at) / 1_000))
 }
 
@@ -389,14 +389,14 @@ pub(crate) const FORCED: &str = "forced";
 const MARGIN: Duration = Duration::from_secs(10);
 
 /// The key of the revocation for this lock and owner: the same as in `revoked.lua`.
-pub(crate) fn key(lock: &Resource, owner: &str) -> Resource {
-    let hash = hash(lock, owner);
+pub(crate) fn revocation_key(lock: &Resource, owner: &str) -> Resource {
+    let hash = revocation_hash(lock, owner);
     Resource::new([KEY_PREFIX, &String::from_utf8_lossy(&hash)].concat())
         .expect("its length is fixed")
 }
 
 /// The hash at the end of that key. Each renewal needs it, so this allocates nothing.
-pub(crate) fn hash(lock: &Resource, owner: &str) -> [u8; 40] {
+pub(crate) fn revocation_hash(lock: &Resource, owner: &str) -> [u8; 40] {
     let (lock, mut sha1) = (lock.as_str(), Sha1::new());
     let length = digits::<10>(lock.len() as u64);
     // A name is never empty.
@@ -410,17 +410,17 @@ pub(crate) fn hash(lock: &Resource, owner: &str) -> [u8; 40] {
 }
 
 /// How long a revocation is stored if this much is left of the lease.
-pub(crate) fn life(remaining: Duration) -> Duration {
+pub(crate) fn revocation_life(remaining: Duration) -> Duration {
     remaining.saturating_add(MARGIN)
 }
 
 /// Whether more nodes have refused a request because its owner is revoked than because another owner has the lock.
-pub(crate) fn is_refused<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
+pub(crate) fn is_revoked<'a>(votes: impl IntoIterator<Item = Option<&'a Vote>>) -> bool {
     let (revoked, taken) = refusals(votes);
     revoked > taken
 }
 
-/// Whether a request of a holder counts as refused because its owner is revoked. Unlike in [`is_refused`], it is enough
+/// Whether a request of a holder counts as refused because its owner is revoked. Unlike in [`is_revoked`], it is enough
 /// if as many nodes have the revocation as have another owner. The request ends when any quorum has refused it, and a
 /// rival's attempt or a stale value may be on one of these nodes. Fewer are enough, too, if the nodes that have
 /// extended the lock or may still do so complete a quorum with them.
@@ -472,7 +472,7 @@ pub(crate) fn cutoff_at(now: WallTime, is_shared: bool) -> u64 {
 }
 
 /// Whether a node takes this cutoff. `now` is the later of its clock and the median clock.
-pub(crate) fn is_timely(cutoff: u64, now: WallTime) -> bool {
+pub(crate) fn is_timely_cutoff(cutoff: u64, now: WallTime) -> bool {
     let cutoff = WallTime::from_micros(cutoff);
     cutoff <= now.plus(MOST_AHEAD) && now <= cutoff.plus(GREATEST_AGE)
 }
@@ -573,7 +573,7 @@ mod tests {
         let revoked = Vote::blocked_by(Blocker::Revocation, MARGIN);
         let stale = Vote::Held { remaining: None, since: Some(1 << 50) };
         let votes = [Some(&stale), Some(&revoked), None];
-        assert!(is_holder_refused(votes.into_iter()) && !is_refused(votes));
+        assert!(is_holder_refused(votes.into_iter()) && !is_revoked(votes));
         assert!(!is_holder_refused([Some(&stale), Some(&revoked), Some(&stale)].into_iter()));
         assert!(!is_holder_refused([Some(&Vote::Absent), None].into_iter()));
         let extended = Vote::Extended { remaining: MARGIN, since: None };
@@ -583,7 +583,7 @@ mod tests {
 
     #[test]
     fn each_lock_and_owner_have_a_key_of_their_own() {
-        let of = |lock: &str, owner| key(&Resource::new(lock).unwrap(), owner);
+        let of = |lock: &str, owner| revocation_key(&Resource::new(lock).unwrap(), owner);
         assert_ne!(of("ab", "c"), of("a", "bc"));
         let hash = Sha1::from("10 0123456789owner").digest();
         assert_eq!(of("0123456789", "owner").as_str(), format!("{KEY_PREFIX}{hash}"));

@@ -390,9 +390,9 @@ impl Fault {
             return Some(format!("{NO_PRIMARY}: {OF_SENTINELS}"));
         }
         if is_slow_dns(self) {
-            return Some(warning(self));
+            return Some(look_up_warning(self));
         }
-        is_warning(&self.detail).then(|| format!("{LOOK_UPS_FAIL}: {OF_CONNECTIONS}"))
+        is_look_up_warning(&self.detail).then(|| format!("{LOOK_UPS_FAIL}: {OF_CONNECTIONS}"))
     }
 }
 
@@ -534,7 +534,7 @@ pub(crate) fn is_slow_dns(fault: &Fault) -> bool {
 }
 
 /// The warning about a node whose connection works, while its look-ups fail with this fault.
-pub(crate) fn warning(fault: &Fault) -> String {
+pub(crate) fn look_up_warning(fault: &Fault) -> String {
     if fault.detail.starts_with(NO_PRIMARY) {
         format!("{LOOK_UPS_FAIL}: {}", fault.detail)
     } else if is_slow_dns(fault) {
@@ -544,16 +544,16 @@ pub(crate) fn warning(fault: &Fault) -> String {
     }
 }
 
-/// Whether this text is such a [`warning`].
-pub(crate) fn is_warning(text: &str) -> bool {
+/// Whether this text is such a [`look_up_warning`].
+pub(crate) fn is_look_up_warning(text: &str) -> bool {
     text.starts_with(LOOK_UPS_FAIL) || text.starts_with(LOOK_UPS_ARE_LATE)
 }
 
 /// The fault of a request to that node. Requests within the `longest_lease` may still succeed.
-pub(crate) fn refusal(fault: Option<&Fault>, longest_lease: Duration) -> Fault {
+pub(crate) fn look_up_refusal(fault: Option<&Fault>, longest_lease: Duration) -> Fault {
     let kind =
         if longest_lease.is_zero() { FaultKind::Unreachable } else { FaultKind::Unconfirmed };
-    Fault::unsent(kind, fault.map_or_default(warning))
+    Fault::unsent(kind, fault.map_or_default(look_up_warning))
 }
 
 #[cfg(test)]

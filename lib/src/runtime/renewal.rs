@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Background;
-use super::thread::{GRACE, OVERDUE_AFTER, PERIOD, let_go};
+use super::thread::let_go;
+use super::thread::watchdog::{GRACE, OVERDUE_AFTER, PERIOD};
 use crate::clock::{Clock, Moment};
 use crate::protocol::validity::{LossReason, Pace};
 use crate::time::micros;
@@ -270,7 +271,7 @@ pub(crate) struct Alarm(Moment, u64);
 pub(crate) struct Alarms {
     clock: Arc<dyn Clock>,
     background: Arc<Background>,
-    state: Mutex<State>,
+    state: Mutex<AlarmTable>,
     /// Tells the task that an alarm is due before it would look again.
     is_sooner: Arc<Notify>,
 }
@@ -335,7 +336,7 @@ impl Alarms {
         drop(state);
         if !has_task {
             let alarms = Arc::downgrade(self);
-            self.background.spawn(move || run(Weak::clone(&alarms)));
+            self.background.spawn(move || ring_alarms(Weak::clone(&alarms)));
         } else if is_sooner {
             self.is_sooner.notify_one();
         }
@@ -366,7 +367,7 @@ impl Alarms {
 }
 
 #[derive(Default)]
-struct State {
+struct AlarmTable {
     set: BTreeMap<Alarm, Arc<dyn Sleeper>>,
     /// The alarms that have rung, while their renewals are under way.
     rung: BTreeMap<Alarm, Arc<dyn Sleeper>>,
@@ -378,7 +379,7 @@ struct State {
 }
 
 /// The task that rings the alarms. It ends soon after the last one, and does not keep the client alive while it sleeps.
-async fn run(weak: Weak<Alarms>) {
+async fn ring_alarms(weak: Weak<Alarms>) {
     while let Some(alarms) = weak.upgrade() {
         let (due, next) = alarms.take_due(alarms.clock.now());
         due.into_iter().for_each(Sleeper::wake);
@@ -452,7 +453,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lock_is_renewed_when_a_third_of_its_validity_is_over() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(9_000)));
-        let (reason, times) = run(&clock, &renewal, |number, now| match number {
+        let (reason, times) = ring_alarms(&clock, &renewal, |number, now| match number {
             1 | 2 => Renewed::Until(at(now + 9_000)),
             _ => Renewed::Gone,
         })
@@ -467,7 +468,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_interval_counts_from_the_request_and_a_failure_is_repeated_soon() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(90_000)));
-        let (_, times) = run(&clock, &renewal, |number, now| {
+        let (_, times) = ring_alarms(&clock, &renewal, |number, now| {
             clock.suspend(4_000);
             [Renewed::Until(at(now + 90_000)), Renewed::Unknown, Renewed::Gone][number - 1]
         })
@@ -479,7 +480,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failed_renewal_is_repeated_until_the_validity_ends() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(9_000)));
-        let (reason, times) = run(&clock, &renewal, |_, _| Renewed::Unknown).await;
+        let (reason, times) = ring_alarms(&clock, &renewal, |_, _| Renewed::Unknown).await;
         assert_eq!(reason, LossReason::Expired);
         assert!((9_000..9_010).contains(&clock.millis()));
         assert!((3..60).contains(&times.len()), "{times:?}");
@@ -496,7 +497,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_validity_that_ended_during_a_suspension_is_not_extended() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(9_000)));
-        let (reason, times) = run(&clock, &renewal, |_, _| {
+        let (reason, times) = ring_alarms(&clock, &renewal, |_, _| {
             clock.suspend(6_100);
             Renewed::Until(at(90_000))
         })
@@ -504,7 +505,8 @@ mod tests {
         assert_eq!((reason, times.len()), (LossReason::Expired, 1));
         assert_eq!(renewal.valid_until(), at(9_000));
         clock.suspend(90_000);
-        let (reason, times) = run(&clock, &renewal, |_, _| Renewed::Until(at(900_000))).await;
+        let (reason, times) =
+            ring_alarms(&clock, &renewal, |_, _| Renewed::Until(at(900_000))).await;
         assert_eq!((reason, times.len()), (LossReason::Expired, 0));
     }
 
@@ -514,7 +516,7 @@ mod tests {
         let renewal = Renewal::new(at(9_000)).interval(Duration::from_secs(1));
         let renewal = renewal.not_after(Some(at(4_500)));
         let extend = |_, now| Renewed::Until(at(now + 9_000));
-        let (reason, times) = run(&clock, &renewal, extend).await;
+        let (reason, times) = ring_alarms(&clock, &renewal, extend).await;
         assert_eq!((reason, times.len()), (LossReason::HeldTooLong, 4));
         assert!((13_000..13_100).contains(&clock.millis()));
     }
@@ -523,7 +525,7 @@ mod tests {
     async fn a_limit_brings_renewals_forward_and_retries_even_more() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(30_000)));
         renewal.again_by(Some(at(1_000)));
-        let (_, times) = run(&clock, &renewal, |number, now| {
+        let (_, times) = ring_alarms(&clock, &renewal, |number, now| {
             renewal.again_by((number < 3).then_some(at(now + 1_000)));
             match number {
                 1 | 3 => Renewed::Until(at(now + 30_000)),
@@ -539,7 +541,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn tiny_leases_are_not_renewed_in_a_busy_loop() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(1)));
-        let (reason, times) = run(&clock, &renewal, |_, _| Renewed::Unknown).await;
+        let (reason, times) = ring_alarms(&clock, &renewal, |_, _| Renewed::Unknown).await;
         assert_eq!((reason, times.len()), (LossReason::Expired, 0));
     }
 }

@@ -1,7 +1,7 @@
 //! The library's threads: the one whose runtime all clients of a process share, the helpers, and the watchdog.
 //!
-//! [`shared_runtime`] starts the first, and [`block_on`] lets blocking callers use it. [`Helpers`] make the calls that
-//! may block, and [`watch`] gives the watchdog something to check.
+//! [`shared_runtime`] starts the first, and [`block_on`] lets blocking callers use it. The [`helpers`] make the calls that
+//! may block, and [`watchdog::watch`] gives the watchdog something to check.
 //!
 //! The library calls the application's code on these threads:
 //!
@@ -18,25 +18,27 @@
 //! Invariant: a task that such code spawns runs in the application's runtime, for as long as that exists. A pool is the
 //! exception, since its connection must run on the library's thread.
 
+mod helpers;
+pub(crate) mod watchdog;
+
 use std::cell::Cell;
-use std::collections::VecDeque;
 use std::future::pending;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::coop::poll_proceed;
 use tokio_util::sync::CancellationToken;
 
+use self::helpers::{call_at_once, call_in_turn};
+
 use super::Scope;
 use super::application::Application;
-use crate::clock::{Clock as _, Moment, SystemClock};
 
 thread_local! {
     static IS_LIBRARY_THREAD: Cell<bool> = const { Cell::new(false) };
@@ -208,130 +210,5 @@ fn in_context(runtime: Handle, call: impl FnOnce()) -> impl FnOnce() {
     move || {
         let _entered = runtime.enter();
         call();
-    }
-}
-
-type Job = Box<dyn FnOnce() + Send>;
-
-/// Makes a call on another thread, without waiting for any other call.
-fn call_at_once(call: impl FnOnce() + Send + 'static) {
-    static HELPERS: PerProcess<Helpers> = PerProcess::new();
-    Helpers::add(&HELPERS, false, Box::new(call));
-}
-
-/// Makes a call on another thread, after the earlier calls of this function.
-fn call_in_turn(call: impl FnOnce() + Send + 'static) {
-    static HELPERS: PerProcess<Helpers> = PerProcess::new();
-    Helpers::add(&HELPERS, true, Box::new(call));
-}
-
-/// Threads for calls that may block. They exist only while there are such calls.
-///
-/// Invariant: a call that blocks delays no other, unless the calls are made in turn. While calls wait, exactly one
-/// thread is ready for them: it is starting, or between two calls. So a burst of quick calls needs few threads.
-struct Helpers {
-    is_in_turn: bool,
-    state: Mutex<State>,
-}
-
-impl Helpers {
-    fn add(helpers: &PerProcess<Self>, is_in_turn: bool, call: Job) {
-        let new = || Some(Self { is_in_turn, state: Mutex::default() });
-        let Some(this) = helpers.get_or_start(new) else { return };
-        let mut state = this.state.lock();
-        state.calls.push_back(call);
-        if !this.provide_thread(&mut state) {
-            // The system refuses a thread, and the call must not wait for ever.
-            state.ready += 1;
-            drop(state);
-            this.work();
-        }
-    }
-
-    /// Starts a thread if a call has none. Returns whether that has worked.
-    fn provide_thread(&'static self, state: &mut State) -> bool {
-        if state.ready > 0 || state.calls.is_empty() {
-            return true;
-        }
-        let has_started = start("everlock-lost", || self.work()).is_some();
-        state.ready = has_started.into();
-        has_started
-    }
-
-    fn work(&'static self) {
-        let mut state = self.state.lock();
-        while let Some(call) = state.calls.pop_front() {
-            let leaves = usize::from(!self.is_in_turn);
-            state.ready -= leaves;
-            self.provide_thread(&mut state);
-            drop(state);
-            let _ = catch_unwind(AssertUnwindSafe(call));
-            state = self.state.lock();
-            state.ready += leaves;
-        }
-        state.ready -= 1;
-    }
-}
-
-#[derive(Default)]
-struct State {
-    calls: VecDeque<Job>,
-    /// The threads that will take the next call.
-    ready: usize,
-}
-
-/// The longest time between two checks.
-pub(crate) const PERIOD: Duration = Duration::from_millis(100);
-/// A renewal is overdue if it has not ended this long after its time.
-pub(crate) const OVERDUE_AFTER: Duration = Duration::from_millis(50);
-/// The runtime has this long to report a loss itself.
-pub(crate) const GRACE: Duration = Duration::from_millis(5);
-
-struct Watch {
-    runtime: Handle,
-    check: Box<dyn Fn(Moment) -> Option<Moment> + Send>,
-}
-
-/// Calls `check` with the time of [`SystemClock`], until it returns `None`. Otherwise it returns the latest time for
-/// the next call. It has the context of the `runtime`.
-///
-/// The checks run on the *watchdog*, a thread that signals each loss in time, since the application's code may block
-/// the thread that should do so. If a client stays in the application's runtime, it also moves overdue renewals to a
-/// free worker. It starts with the first guard or lease, and sleeps while there is none.
-///
-/// Invariants:
-/// - It never renews a lock itself. So locks end if all workers hang, and stay while any worker is free.
-/// - It calls no observer, handler or subscriber, and sends no command, since that takes mutexes under which observers
-///   run.
-pub(crate) fn watch(runtime: Handle, check: impl Fn(Moment) -> Option<Moment> + Send + 'static) {
-    static THREAD: PerProcess<Sender<Watch>> = PerProcess::new();
-    let thread = THREAD.get_or_start(|| {
-        let (sender, added) = mpsc::channel();
-        start("everlock-watch", move || run(&added)).map(|()| sender)
-    });
-    // Without the thread, locks depend on their runtime alone.
-    if let Some(thread) = thread {
-        let _ = thread.send(Watch { runtime, check: Box::new(check) });
-    }
-}
-
-fn run(added: &Receiver<Watch>) {
-    let mut watches = Vec::new();
-    loop {
-        if watches.is_empty() {
-            let Ok(first) = added.recv() else { return };
-            watches.push(first);
-        }
-        watches.extend(added.try_iter());
-        let now = SystemClock.now();
-        let mut next = now + PERIOD;
-        watches.retain(|Watch { runtime, check }| {
-            let _entered = runtime.enter();
-            // Signalling a loss calls the application's wakers, which may panic.
-            let due = catch_unwind(AssertUnwindSafe(|| check(now))).unwrap_or(Some(now + GRACE));
-            next = next.min(due.unwrap_or(next));
-            due.is_some()
-        });
-        thread::sleep(next.saturating_since(SystemClock.now()));
     }
 }

@@ -38,7 +38,7 @@ async fn show_wait(client: &LockClient) -> Infallible {
     let lock = &client.lock;
     tokio::time::sleep(SHOW_AFTER).await;
     // The quotes escape characters that control terminals.
-    if let Some(key) = super::conflict(lock) {
+    if let Some(key) = super::nesting::conflict(lock) {
         print_stderr(&format!(
             "warning: this command runs under `everlock lock` with the key {key:?}. If that is the \
              same lock, it waits for itself: remove one of the two, or set --wait"

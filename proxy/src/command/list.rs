@@ -12,7 +12,7 @@ use crate::client::{ClientArgs, ListClient};
 use crate::routes::list::{by_urgency, keep_first};
 use crate::settings::number;
 use crate::terminal::locks::{HEAD, rows, table};
-use crate::terminal::output::{JsonArg, Result, is_json, line, print, print_stderr};
+use crate::terminal::output::{JsonArg, Result, is_json, print, print_stderr, table_row};
 
 const DEFAULT_LIMIT: u32 = 50;
 /// A list that has printed nothing yet begins again this often, if a node fails meanwhile.
@@ -71,7 +71,7 @@ impl ListArgs {
 async fn show_all(client: &ListClient) -> Result<usize> {
     let (mut page, mut total) = (client.page(None).await?, 0);
     if !is_json() {
-        println!("{}", line(HEAD, &WIDTHS));
+        println!("{}", table_row(HEAD, &WIDTHS));
     }
     loop {
         total += page.locks.len();
@@ -128,7 +128,7 @@ fn text(locks: &[ListedLock]) -> String {
     let lines: Vec<_> = if is_json() {
         locks.iter().map(json).collect()
     } else {
-        locks.iter().flat_map(rows).map(|row| line(row, &WIDTHS)).collect()
+        locks.iter().flat_map(rows).map(|row| table_row(row, &WIDTHS)).collect()
     };
     lines.join("\n")
 }

@@ -3,6 +3,7 @@
 //! Invariant: the command starts under a valid lock, and `supervise` ends it before the lock expires.
 
 mod audit;
+mod descendants;
 mod held;
 mod job;
 mod link;
@@ -201,7 +202,7 @@ impl LockArgs {
         let mut variables = vec![
             ("EVERLOCK_KEY", self.keys.key),
             ("EVERLOCK_UUID", client.lock.owner.uuid.as_str().to_owned()),
-            (client::VARIABLE, client::with(&client.lock)),
+            (client::nesting::VARIABLE, client::nesting::with(&client.lock)),
         ];
         let answer = serde_json::json!(acquired.answer);
         for (variable, field) in VARIABLES {

@@ -10,12 +10,12 @@
 //! Each connection keeps memory for the largest future of a request. An `async fn` stores its arguments twice, so
 //! functions with large ones return their future instead, and all handlers but that of acquires are boxed.
 
+mod cors;
+mod overload;
 mod unknown_fields;
 
-use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
-use std::time::Duration;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
 use everlock::internal::prelude::*;
@@ -26,15 +26,14 @@ use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::http::uri::Authority;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode, Version};
-use tokio::sync::Semaphore;
+use hyper::{HeaderMap, Request, Response, StatusCode, Version};
 use tracing::{Instrument as _, Span};
 
+pub(crate) use self::cors::FETCH_SITE;
 use super::body;
 use super::connections::{ConnectionPermit, Service};
 use crate::app::App;
-use crate::problem::{Answer, Handled, Problem};
+use crate::problem::{Handled, Problem};
 use crate::routes::{self, Operation, Route, openapi};
 use crate::settings::Limits;
 use crate::telemetry;
@@ -72,7 +71,7 @@ impl Service for App {
                 attempts: AttemptCounter::default(),
                 status: None,
             };
-            let origin = allowed(&self.limits.allow_origin, &parts.headers);
+            let origin = cors::allowed(&self.limits.allow_origin, &parts.headers);
             let mut warnings = Vec::new();
             let responding = respond(self, &mut parts, &mut body, permit, &log, &mut warnings);
             let mut answer = match catch_panics(&log.id, responding).await {
@@ -107,7 +106,7 @@ impl Service for App {
                 let timing = HeaderValue::try_from(format!("everlock;dur={millis}"));
                 added.insert(TIMING, timing.expect("digits are visible ASCII"));
             }
-            expose(origin, added);
+            cors::expose(origin, added);
             if close && parts.version < Version::HTTP_2 {
                 added.insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
@@ -131,13 +130,13 @@ async fn respond(
         .filter(|route| !route.operation.needs_licences() || app.authenticator.has_licences());
     let route = route.ok_or_else(Problem::no_such_path)?;
     let is_of_holder = route.operation.is_of_holder();
-    check_connection(app, route.operation, permit)?;
+    overload::check_connection(app, route.operation, permit)?;
     let origins = &app.limits.allow_origin;
-    if let Some(answer) = preflight(origins, parts, route) {
+    if let Some(answer) = cors::preflight(origins, parts, route) {
         return Ok(answer);
     }
     let route = route.of_method(&parts.method)?;
-    check_origin(origins, app.authenticator.has_keys(), parts)?;
+    cors::check_origin(origins, app.authenticator.has_keys(), parts)?;
     let (headers, limits) = (&parts.headers, &app.limits);
     // Authenticates before the body is read.
     let caller = async || {
@@ -160,7 +159,7 @@ async fn respond(
             // The header keeps the buffer into which it was read, and hyper allocates another one meanwhile.
             (parts.headers, parts.uri) = Default::default();
             let of_identity = app.identity_limits.acquire(&caller);
-            let is_impatient = is_impatient(app, permit);
+            let is_impatient = overload::is_impatient(app, permit);
             let answer = match of_identity.and_then(|own| Ok((own, app.begin_acquire()?))) {
                 Ok(_permits) => {
                     match routes::acquire::handle(app, &caller, request, &log.attempts).await {
@@ -168,9 +167,9 @@ async fn respond(
                         handled => return handled,
                     }
                 }
-                Err(problem) => over_limit(app, &problem),
+                Err(problem) => overload::over_limit(app, &problem),
             };
-            Ok(Box::pin(refuse(app, permit, is_impatient, answer)).await)
+            Ok(Box::pin(overload::refuse(app, permit, is_impatient, answer)).await)
         }
         Operation::Extend => {
             let caller = caller().await?;
@@ -187,23 +186,34 @@ async fn respond(
         Operation::Status => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.reads, routes::status::handle(app, &caller, request))).await
+            Box::pin(overload::in_turn(
+                &app.turns.reads,
+                routes::status::handle(app, &caller, request),
+            ))
+            .await
         }
         Operation::List => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.lists, routes::list::handle(app, &caller, request))).await
+            Box::pin(overload::in_turn(
+                &app.turns.lists,
+                routes::list::handle(app, &caller, request),
+            ))
+            .await
         }
         Operation::Revoke => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(&app.turns.endings, routes::revoke::handle(app, &caller, request)))
-                .await
+            Box::pin(overload::in_turn(
+                &app.turns.endings,
+                routes::revoke::handle(app, &caller, request),
+            ))
+            .await
         }
         Operation::ForceRelease => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(in_turn(
+            Box::pin(overload::in_turn(
                 &app.turns.endings,
                 routes::force_release::handle(app, &caller, request),
             ))
@@ -216,7 +226,11 @@ async fn respond(
             Box::pin(routes::api_key::delete(app, body::json(headers, body, limits).await?)).await
         }
         Operation::Usage => {
-            Box::pin(in_turn(&app.turns.reads, routes::usage::handle(app, &caller().await?))).await
+            Box::pin(overload::in_turn(
+                &app.turns.reads,
+                routes::usage::handle(app, &caller().await?),
+            ))
+            .await
         }
         Operation::Healthz => Ok(routes::health::alive()),
         Operation::Readyz => {
@@ -369,158 +383,6 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
     let (scheme, key) = only.to_str().ok()?.split_once(' ')?;
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
     is_bearer.then(|| key.trim_start_matches(' '))
-}
-
-/// Allows all origins.
-const ANY: &str = "*";
-/// Response headers that pages can read in addition to those that browsers always allow.
-const EXPOSED: &str = "retry-after, server-timing, x-request-id";
-/// The seconds for which browsers may cache the response to a preflight request.
-const MAX_AGE: &str = "7200";
-/// How the origin of the page relates to that of the proxy. Only browsers send it.
-pub(crate) const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-
-/// The value of `Access-Control-Allow-Origin`, if the request is from an allowed origin.
-fn allowed(origins: &[String], request: &HeaderMap) -> Option<HeaderValue> {
-    let origin = request.get(header::ORIGIN)?;
-    if origins.iter().any(|allowed| allowed == ANY) {
-        return Some(HeaderValue::from_static(ANY));
-    }
-    let is_listed = origins.iter().any(|allowed| origin == allowed.as_str());
-    is_listed.then(|| copy(origin))
-}
-
-/// The response to a preflight request of an allowed page.
-fn preflight(origins: &[String], parts: &Parts, route: &Route) -> Option<Answer> {
-    let request = &parts.headers;
-    if parts.method != Method::OPTIONS || allowed(origins, request).is_none() {
-        return None;
-    }
-    request.get(header::ACCESS_CONTROL_REQUEST_METHOD)?;
-    let mut answer = Answer::empty(StatusCode::NO_CONTENT);
-    let headers = &mut answer.headers;
-    let methods = HeaderValue::try_from(route.allow()).expect("methods are visible ASCII");
-    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, methods);
-    headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE));
-    // The proxy ignores unknown headers, so all are allowed.
-    if let Some(wanted) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, wanted.clone());
-    }
-    Some(answer)
-}
-
-/// Lets the page that sent the request read the response, if its origin is [`allowed`].
-fn expose(origin: Option<HeaderValue>, response: &mut HeaderMap) {
-    if let Some(origin) = origin {
-        response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        let exposed = HeaderValue::from_static(EXPOSED);
-        response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
-    }
-}
-
-// These functions decide which web pages may change or list locks.
-//
-// Browsers send some requests without a preflight request, and only hide the response from the page. A page can
-// also make the proxy its own origin, by letting its host name resolve to the proxy's address (DNS rebinding).
-//
-// Invariant: each route that shows or changes locks takes another method than GET. Browsers send `Origin` with
-// those, and other clients don't, so these may reach the proxy by any host name.
-
-/// Returns an error if the request is from a page that may not send it. `origins` are those of `--allow-origin`.
-fn check_origin(origins: &[String], has_keys: bool, parts: &Parts) -> Result<(), Problem> {
-    let reads = [Method::GET, Method::HEAD].contains(&parts.method);
-    if reads || allowed(origins, &parts.headers).is_some() {
-        return Ok(());
-    }
-    let site = parts.headers.get(FETCH_SITE).map(HeaderValue::as_bytes);
-    let is_foreign = matches!(site, Some(b"cross-site" | b"same-site"));
-    let origin = parts.headers.get(header::ORIGIN);
-    // A page of another site has no API key.
-    if !is_foreign && (has_keys || origin.is_none_or(|origin| is_own(origin, parts))) {
-        return Ok(());
-    }
-    let message = "web pages of this origin may not call the API: an operator must add the origin \
-                   to --allow-origin";
-    Err(Problem::new(Code::Forbidden, message))
-}
-
-/// Whether the page is on the browser's machine, or at the address under which it reaches the proxy.
-fn is_own(origin: &HeaderValue, parts: &Parts) -> bool {
-    let page = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-    let Some(page) = page.and_then(|(_, page)| page.parse::<Authority>().ok()) else {
-        return false;
-    };
-    let Ok(address) = page.host().trim_matches(['[', ']']).parse::<IpAddr>() else {
-        return page.host().eq_ignore_ascii_case("localhost");
-    };
-    let host = parts.headers.get(header::HOST).and_then(|it| it.as_bytes().try_into().ok());
-    let host: Option<Authority> = host.or_else(|| parts.uri.authority().cloned());
-    // A gateway may replace the host. Browsers send `Sec-Fetch-Site` only with HTTPS or to loopback.
-    address.is_loopback()
-        || host.is_some_and(|host| host.host() == page.host())
-        || parts.headers.get(FETCH_SITE).is_some_and(|site| site == "same-origin")
-}
-
-// These functions refuse or delay requests while too many are in progress, so that those take neither connections nor
-// CPU from holders.
-
-/// The time in `Retry-After`.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A connection that has ignored it within [`REMEMBERED`] waits this long for each refusal.
-const DELAY: Duration = Duration::from_secs(2);
-const REMEMBERED: Duration = Duration::from_secs(10);
-
-/// Connections beyond the limit serve only holders and health checks.
-fn check_connection(
-    app: &App,
-    operation: Operation,
-    connection: &ConnectionPermit,
-) -> Result<(), Problem> {
-    if operation.is_of_holder() || operation.is_probe() || connection.is_within_limit() {
-        return Ok(());
-    }
-    let message = "overloaded: too many connections to this proxy are open: --max-connections";
-    if matches!(operation, Operation::Acquire) {
-        app.note_overload(message);
-    }
-    Err(Problem::new(Code::TooManyRequests, message))
-}
-
-/// Notes an acquire. Returns whether its connection has ignored `Retry-After` lately.
-fn is_impatient(app: &App, connection: &ConnectionPermit) -> bool {
-    let mut refusals = connection.refusals.lock();
-    let Some(last) = refusals.last else { return false };
-    let now = app.redlock.now();
-    if now < last + RETRY_AFTER {
-        refusals.ignored_at = Some(now);
-    }
-    refusals.ignored_at.is_some_and(|at| now < at + REMEMBERED)
-}
-
-/// Records an acquire that a limit on waiters has refused, and returns its response.
-fn over_limit(app: &App, problem: &Problem) -> Answer {
-    app.insights.refused(problem.code);
-    problem.answer(Operation::Acquire.outcome_field())
-}
-
-async fn refuse(
-    app: &App,
-    connection: &ConnectionPermit,
-    is_impatient: bool,
-    answer: Answer,
-) -> Answer {
-    let close = connection.are_scarce();
-    if is_impatient && !close {
-        tokio::time::sleep(DELAY).await;
-    }
-    connection.refusals.lock().last = Some(app.redlock.now());
-    Answer { close, ..answer }
-}
-
-/// Runs a handler once it has one of these turns.
-async fn in_turn<T>(turns: &Semaphore, handler: impl Future<Output = T>) -> T {
-    let _turn = turns.acquire().await;
-    handler.await
 }
 
 #[cfg(test)]

@@ -298,7 +298,7 @@ async fn have_all_writes(
     if info.get::<String>("role").is_some_and(|role| role != "master") {
         return Ok(false);
     }
-    let needed = needed(&info, node.fails_over());
+    let needed = replicas_needed(&info, node.fails_over());
     if needed == 0 {
         return Ok(true);
     }
@@ -312,7 +312,7 @@ async fn have_all_writes(
 }
 
 /// The number of replicas that must confirm. A failover may choose any, also one that the server has disconnected.
-fn needed(info: &InfoDict, fails_over: bool) -> u64 {
+fn replicas_needed(info: &InfoDict, fails_over: bool) -> u64 {
     let number = |name| info.get::<u64>(name).unwrap_or(0);
     // The server keeps its backlog for an hour after the last replica has gone. A backup with `redis-cli --rdb` looks
     // the same, so this counts only where failovers are expected.

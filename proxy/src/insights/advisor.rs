@@ -122,7 +122,7 @@ fn polling(samples: &Samples, current: Setting, goals: &Goals) -> PollingAdvice 
     let best = replay.best();
     let failure = if goals.failure.is_finite() { goals.failure } else { DEFAULT_FAILURE };
     let wait = longest_wait(samples, failure.clamp(MIN_FAILURE, 1.0));
-    let mut retries = covering(wait * replay.stretch(best), mean_step(best));
+    let mut retries = retries_covering(wait * replay.stretch(best), mean_step(best));
     if best == current.pause() {
         // Spare retries cost nothing, since a request that gets the lock makes no more of them.
         retries = retries.max(current.retries);
@@ -225,7 +225,7 @@ const PRIOR: f64 = 0.5;
 const MIN_ABOVE: f64 = 10.0;
 
 /// The retries for a wait, with this mean time between attempts.
-fn covering(wait: f64, step: f64) -> u64 {
+fn retries_covering(wait: f64, step: f64) -> u64 {
     integer((wait * RETRIES_HEADROOM / step).ceil()).clamp(1, MAX_RETRIES.into())
 }
 

@@ -262,7 +262,7 @@ impl<'a> Reader<'a> {
 
     /// The warnings and all settings, or the problems if there are any.
     pub(super) fn finish(self) -> Result<(Vec<String>, Vec<ShownSetting>), Problems> {
-        let quoted = self.sources.env.iter().filter_map(|(name, it)| warning(name, it));
+        let quoted = self.sources.env.iter().filter_map(|(name, it)| quotes_warning(name, it));
         if !self.problems.is_empty() {
             return Err(Problems(self.problems.into_iter().chain(quoted).collect()));
         }
@@ -392,7 +392,7 @@ const UNCHECKED: [&str; 3] = ["EVERLOCK_KEY", "EVERLOCK_UUID", "EVERLOCK_PREFIX"
 /// that way.
 ///
 /// Invariant: the quotes stay, since a secret may have them. No warning contains a value.
-pub(crate) fn warning(name: &str, value: &str) -> Option<String> {
+pub(crate) fn quotes_warning(name: &str, value: &str) -> Option<String> {
     let is_read = PREFIXES.iter().any(|it| name.starts_with(it)) && !UNCHECKED.contains(&name);
     let encloses = |quote| trim(value).strip_prefix(quote).is_some_and(|it| it.ends_with(quote));
     (is_read && QUOTES.into_iter().any(encloses))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use everlock_http_api::{LastRun, Leftover, ListedLock, StatusResponse};
 
-use super::output::columns;
+use super::output::table_lines;
 use crate::settings::shown;
 use crate::{printable, timestamp};
 
@@ -18,7 +18,7 @@ type HolderRow = [String; 7];
 /// The titles, and a row for each holder.
 pub(crate) fn table(locks: &[ListedLock]) -> String {
     let all = std::iter::once(HEAD.map(str::to_owned)).chain(locks.iter().flat_map(rows));
-    columns(all.collect(), WIDEST)
+    table_lines(all.collect(), WIDEST)
 }
 
 pub(crate) fn rows(lock: &ListedLock) -> impl Iterator<Item = HolderRow> {

@@ -79,7 +79,7 @@ impl Signals {
 /// The signals that this process ignores, as a bit mask.
 fn ignored() -> u64 {
     let handled = ENDING.iter().chain(&OF_USERS).chain(&OF_COMMAND);
-    mask(&handled.copied().map(Signal::as_raw).collect::<Vec<_>>())
+    ignored_mask(&handled.copied().map(Signal::as_raw).collect::<Vec<_>>())
 }
 
 /// Ends everlock by this signal. Shells stop their scripts only if a process was ended by a signal. For
@@ -105,7 +105,7 @@ for signal do
 done"#;
 
 /// The ignored signals, with the lowest bit for signal 1. Each call must have the same candidates.
-fn mask(candidates: &[i32]) -> u64 {
+fn ignored_mask(candidates: &[i32]) -> u64 {
     static MASK: OnceLock<u64> = OnceLock::new();
     *MASK.get_or_init(|| {
         from_linux().or_else(|| from_shell(Command::new("/bin/sh"), candidates)).unwrap_or_default()

@@ -499,7 +499,7 @@ impl History {
     fn record_failure(&self, mut failure: FailedAttempt, has_reservation: bool) {
         let FailedAttempt { reason, ref votes, at, roll, .. } = failure;
         let is_revoked = matches!(reason, Failure::Contended { .. })
-            && votes.as_ref().is_some_and(|it| stored::is_refused(it.replies().votes()));
+            && votes.as_ref().is_some_and(|it| stored::is_revoked(it.replies().votes()));
         self.is_revoked.store(is_revoked, Ordering::Relaxed);
         let progress = &mut *self.progress.lock();
         // The time of the attempt uses up no retries.

@@ -480,7 +480,7 @@ impl Overdue {
         let mut state = self.state.lock();
         if state.last.as_ref().is_some_and(|last| last.strong_count() > 0) {
             drop(state);
-            return report(&release);
+            return report_overdue(&release);
         }
         while state.releases.front().is_some_and(|(_, first)| first.strong_count() == 0) {
             state.releases.pop_front();
@@ -504,7 +504,7 @@ impl Overdue {
             }
             let (_, release) = state.releases.pop_front()?;
             drop(state);
-            report(&release);
+            report_overdue(&release);
             if release.strong_count() > 0 {
                 self.state.lock().last = Some(release);
             }
@@ -521,7 +521,7 @@ struct Unanswered {
     last: Option<Weak<dyn PendingRelease>>,
 }
 
-fn report(release: &Weak<dyn PendingRelease>) {
+fn report_overdue(release: &Weak<dyn PendingRelease>) {
     if let Some(pending) = release.upgrade() {
         pending.overdue();
     }

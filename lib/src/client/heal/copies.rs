@@ -573,7 +573,7 @@ impl CopyTable {
     }
 
     fn entry(&mut self, hold: Hold<'_>) -> Option<&mut LackedLock> {
-        self.locks.get_mut(&id(hold)).filter(|entry| entry.lock.owner == *hold.owner)
+        self.locks.get_mut(&table_key(hold)).filter(|entry| entry.lock.owner == *hold.owner)
     }
 
     /// The sequence number of the owner's lock, if it is in the table.
@@ -604,7 +604,7 @@ impl CopyTable {
         if lock.remaining(now).is_zero() || self.locks.len() >= most {
             return false;
         }
-        let (key, soon) = (id(lock.hold()), now + FIRST_BACK_OFF);
+        let (key, soon) = (table_key(lock.hold()), now + FIRST_BACK_OFF);
         let entry = self.locks.entry(key.clone()).or_insert_with(|| LackedLock {
             lock: lock.clone(),
             lacking: BTreeSet::new(),
@@ -638,7 +638,7 @@ impl CopyTable {
 
     fn remove(&mut self, hold: Hold<'_>) {
         if self.entry(hold).is_some() {
-            let key = &id(hold);
+            let key = &table_key(hold);
             self.set_phase(key, CopyPhase::Parked);
             self.locks.remove(key);
         }
@@ -715,7 +715,7 @@ impl CopyTable {
         // The entry may be for a later acquire or extension by now.
         let is_same = |entry: &&mut LackedLock| entry.lock.valid_until == lock.valid_until;
         let Some(entry) = self.entry(lock.hold()).filter(is_same) else {
-            self.set_phase(&id(lock.hold()), CopyPhase::Due(now));
+            self.set_phase(&table_key(lock.hold()), CopyPhase::Due(now));
             return Vec::new();
         };
         if is_held == Some(false) {
@@ -728,7 +728,7 @@ impl CopyTable {
         // The replies to the copies take as long as those to the inspection.
         let next = now + entry.back_off.min(longest).max(took);
         entry.back_off = next_back_off(entry.back_off).min(longest);
-        self.set_phase(&id(lock.hold()), CopyPhase::Due(next));
+        self.set_phase(&table_key(lock.hold()), CopyPhase::Due(next));
         lacking
     }
 
@@ -771,7 +771,7 @@ impl CopyTable {
     /// Whether the table has this lock for a later owner of this client. A late reply can report a gap of the earlier
     /// owner.
     fn is_outdated(&self, lock: &HeldLock) -> bool {
-        self.locks.get(&id(lock.hold())).is_some_and(|LackedLock { lock: known, .. }| {
+        self.locks.get(&table_key(lock.hold())).is_some_and(|LackedLock { lock: known, .. }| {
             known.owner != lock.owner
                 && known.acquired_at > lock.acquired_at
                 && known.number > lock.number
@@ -782,7 +782,7 @@ impl CopyTable {
     /// owner's entry.
     fn displaced(&mut self, lock: &HeldLock) -> Option<(HeldLock, Sent)> {
         let entry =
-            self.locks.get_mut(&id(lock.hold())).filter(|it| it.lock.owner != lock.owner)?;
+            self.locks.get_mut(&table_key(lock.hold())).filter(|it| it.lock.owner != lock.owner)?;
         Some((entry.lock.clone(), entry.sent.take()?))
     }
 }
@@ -837,7 +837,7 @@ enum CopyAction {
 }
 
 /// The key of a lock in the table. Each holder of a shared lock has its own.
-fn id(hold: Hold<'_>) -> Resource {
+fn table_key(hold: Hold<'_>) -> Resource {
     match hold.share {
         None => hold.lock.clone(),
         Some(permits) => hold.lock.of_holder(&(hold.owner.as_str().into(), permits.is_exclusive())),

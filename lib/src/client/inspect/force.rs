@@ -137,9 +137,10 @@ async fn log_force(group: &Group, key: &Resource, occupants: &Occupants, number:
     let all = occupants.holders.iter().map(|it| it.acquisition).chain(of_leftovers);
     let acquisition = all.flatten().next();
     group.env.event(&Event::ForceReleasing { acquisition });
-    let record = stored::key(key, StoredOwner::Nobody.id().as_str());
+    let record = stored::revocation_key(key, StoredOwner::Nobody.id().as_str());
     let record = LockRef::by_key(record, OwnerId::unchecked(stored::FORCED));
-    let (acquired_at, life) = (acquisition.map_or(number, |it| it.0), stored::life(Duration::ZERO));
+    let (acquired_at, life) =
+        (acquisition.map_or(number, |it| it.0), stored::revocation_life(Duration::ZERO));
     let is_logged = |replies: &Replies| {
         replies.votes().filter(|vote| *vote == Some(&Vote::Granted)).count() >= group.quorum()
     };

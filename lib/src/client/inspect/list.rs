@@ -78,7 +78,7 @@ pub(crate) async fn page(
     let parse = |text| Cursor::parse(text, &start, groups.first().number());
     let mut at = cursor.map(parse).transpose()?.unwrap_or_default();
     if at.group >= groups.len() {
-        return Err(unknown().into());
+        return Err(unknown_cursor().into());
     }
     let (mut locks, mut steps) = (Vec::new(), 0);
     while let Some(group) = groups.get(at.group) {
@@ -128,7 +128,7 @@ async fn open(group: &Group, at: &mut Cursor) -> Result<(), Error> {
         && at.voters.is_sorted_by(|one, next| one < next)
         && at.voters.last() < Some(&group.nodes.len());
     if !is_valid {
-        return Err(unknown().into());
+        return Err(unknown_cursor().into());
     }
     let scanned = at.voters[..quorum].iter();
     let markers = join_all(scanned.map(|node| group.voter(*node, scan_timeout(group)))).await;
@@ -217,7 +217,7 @@ async fn listed(
 }
 
 /// After this time, most locks of the earlier pages have changed.
-const LIFE: Duration = Duration::from_mins(10);
+const CURSOR_LIFE: Duration = Duration::from_mins(10);
 
 /// The place in a list at which the next page begins. It has all state of the list, so any client can continue.
 ///
@@ -246,8 +246,8 @@ impl Cursor {
     }
 
     fn parse(text: &str, start: &str, now: u64) -> Result<Self, ConfigError> {
-        let (cursor, made) = Self::read(text, start).ok_or_else(unknown)?;
-        if now.saturating_sub(made) > micros(LIFE) {
+        let (cursor, made) = Self::read(text, start).ok_or_else(unknown_cursor)?;
+        if now.saturating_sub(made) > micros(CURSOR_LIFE) {
             return Err(ConfigError::BadCursor { problem: "is older than ten minutes" });
         }
         Ok(cursor)
@@ -277,6 +277,6 @@ fn hash(text: &str) -> String {
     Sha1::from(text).digest().to_string()[..10].to_owned()
 }
 
-const fn unknown() -> ConfigError {
+const fn unknown_cursor() -> ConfigError {
     ConfigError::BadCursor { problem: "is not from a list with this prefix" }
 }

@@ -22,7 +22,7 @@ use crate::observer::Event;
 use crate::protocol::locks::inspect::{Acquisition, ListedKind, Owner, Seen, owners};
 use crate::protocol::members::marker::Marked;
 use crate::protocol::op::Op;
-use crate::protocol::stored::{self, StoredOwner, life};
+use crate::protocol::stored::{self, StoredOwner, revocation_life};
 use crate::protocol::vote::{Fault, FaultKind, Report, Vote};
 
 /// A revocation is stored again if the holder has extended its lease meanwhile, at most this often.
@@ -132,12 +132,12 @@ impl<'a> RevokedHolder<'a> {
 
     /// The operation that stores the revocation.
     fn op(&self, lock: &Resource) -> Op {
-        let key = stored::key(lock, self.owner);
+        let key = stored::revocation_key(lock, self.owner);
         Op::Revoke {
             key,
             number: self.number,
             acquired_at: self.acquired_at,
-            life: life(self.remaining),
+            life: revocation_life(self.remaining),
         }
     }
 }
@@ -217,7 +217,7 @@ impl<'a> OnVotingNodes<'a> {
         let mut report = None;
         for (target, (started, replies)) in open.into_iter().zip(replies) {
             let stored = replies.iter().filter(|reply| reply.vote == Vote::Granted).count();
-            let lasts_for = group.remaining(started + life(target.remaining));
+            let lasts_for = group.remaining(started + revocation_life(target.remaining));
             let left =
                 present.get(target.owner).map(|owner| target.follow(owner)).transpose()?.flatten();
             target.remaining = left.and_then(Owner::remaining).unwrap_or_default();

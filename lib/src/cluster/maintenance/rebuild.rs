@@ -338,7 +338,7 @@ impl Rebuild<'_> {
                     .extend((later.converted.len() < MAX_CONFLICTS).then(|| name.clone()));
                 continue;
             }
-            let gone = rebuild::ended(entries, &witness.shares);
+            let gone = rebuild::ended_shares(entries, &witness.shares);
             ended.extend((!gone.is_empty()).then(|| (name.clone(), gone)));
             if own.is_foreign() || self.conflicts.contains_key(name) {
                 continue;

@@ -87,7 +87,8 @@ pub(crate) async fn upgrade(
         text = call(connection, FINISH, &keys, &[&text, &marker.to_string()]).await?;
     }
     // The markers of all later formats begin with the same words.
-    if marker::read(&mut text.split(' ').skip(1)).is_some_and(|marker| marker.cluster.id == cluster)
+    if marker::read_common_words(&mut text.split(' ').skip(1))
+        .is_some_and(|marker| marker.cluster.id == cluster)
     {
         return Ok(converted);
     }

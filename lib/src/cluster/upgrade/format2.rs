@@ -8,7 +8,7 @@
 //! 2. [`index`] adds the names of all held locks.
 //! 3. [`finish`] lets clients use the node.
 //!
-//! [`convert`] gives permits of format 2 their entries.
+//! [`convert_permits`] gives permits of format 2 their entries.
 //!
 //! Invariant: a node keeps its votes only at a position that no other node can have, and only if it was not guarded.
 
@@ -44,7 +44,7 @@ const MAX_TRIES: usize = 8;
 
 /// Reads a marker of format 2.
 pub(super) fn parse(text: &str) -> Option<Marker> {
-    marker::read(&mut text.strip_prefix("2 ")?.split(' '))
+    marker::read_common_words(&mut text.strip_prefix("2 ")?.split(' '))
 }
 
 /// The text with another state, if it has this one.
@@ -244,14 +244,14 @@ struct NameOnNode {
 }
 
 /// The fault of a node that [has unconverted permits](Member::has_unconverted).
-pub(super) fn left() -> Fault {
+pub(super) fn unconverted_fault() -> Fault {
     let why = "some of its readers or permits of format 2 are not converted yet: try again, while most nodes \
                vote and no plain lock has the same name";
     Fault::unsent(FaultKind::Unsuitable, why)
 }
 
 /// Converts the permits of all names. No node of a quorum may have format 2 any more, so that none are added.
-pub(super) async fn convert(members: &mut [Member<'_>], quorum: usize) {
+pub(super) async fn convert_permits(members: &mut [Member<'_>], quorum: usize) {
     let found = each(members, async |connection| names(connection).await).await;
     for name in found.into_iter().flatten().flatten().collect::<BTreeSet<_>>() {
         let mut done = convert_name(members, &name, quorum).await;

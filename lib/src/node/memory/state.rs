@@ -32,7 +32,9 @@ use crate::protocol::members::settings::TOKEN_LEAD;
 use crate::protocol::op::{AcquireMode, MAX_QUEUE, NewLease, Op, Turn};
 use crate::protocol::reading::Reading;
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::{self, Entry, NextOwner, RoundId, StoredOwner, is_timely, rest};
+use crate::protocol::stored::{
+    self, Entry, NextOwner, RoundId, StoredOwner, is_timely_cutoff, rest_of_minimum,
+};
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Blocker, Fault, FaultKind, Reply, Vote};
 use crate::time::WallTime;
@@ -219,7 +221,8 @@ impl NodeState {
             }
             Op::Copy { owner, number, acquired_at, lease, min_hold, .. } => {
                 let entry = Entry::Pinned { number: *number, since: *acquired_at };
-                let expires = now.plus(rest(*min_hold, *acquired_at, *number).max(*lease));
+                let expires =
+                    now.plus(rest_of_minimum(*min_hold, *acquired_at, *number).max(*lease));
                 self.copy(reading, lock, Lock { entry, owner: owner.clone(), expires })
             }
             Op::Revoke { number, acquired_at, life, .. } => {
@@ -522,7 +525,7 @@ impl NodeState {
             self.tombstones.leave(reading, holder, Tombstone::of_job(up_to), Duration::ZERO);
         }
         if let (Vote::Released { .. }, Some((entry, expires))) = (&vote, before) {
-            let expires = expires.min(now.plus(rest(min_hold, entry.since(), up_to)));
+            let expires = expires.min(now.plus(rest_of_minimum(min_hold, entry.since(), up_to)));
             if expires > now && !is_revoked {
                 let finished = StoredOwner::Finished(owner.as_str()).id();
                 self.set(resource, entry.held_at(up_to), &finished, expires);
@@ -719,7 +722,7 @@ impl NodeState {
             | Op::CountReservations { .. } => {
                 let is_open = matches!(self.key(lock, now), KeyState::Free | KeyState::Shared);
                 let of_lock = self.reservations.entry(lock.clone()).or_default();
-                records::vote(of_lock, op, is_open, now)
+                records::reservation_vote(of_lock, op, is_open, now)
             }
             _ => unexpected(),
         }
@@ -1089,7 +1092,7 @@ impl NodeState {
                 && present.owner != *owner
         };
         self.lock(lock, reading.time).is_some_and(is_overtaken)
-            && takes(reading, token)
+            && takes_cutoff(reading, token)
             && self.locks.remove(lock).is_some()
     }
 
@@ -1139,7 +1142,7 @@ impl NodeState {
         is_due: bool,
         cutoff: u64,
     ) -> Vote {
-        if !(is_due && takes(reading, cutoff)) {
+        if !(is_due && takes_cutoff(reading, cutoff)) {
             return Vote::Absent;
         }
         self.tokens.raise(lock, FencingToken::new(cutoff));
@@ -1157,7 +1160,8 @@ impl NodeState {
         entry: Entry,
     ) -> Vote {
         let cutoff = entry.number();
-        let Some(present) = self.lock(lock, reading.time).filter(|_| takes(reading, cutoff)) else {
+        let Some(present) = self.lock(lock, reading.time).filter(|_| takes_cutoff(reading, cutoff))
+        else {
             return Vote::Undone { deleted: false };
         };
         let (is_old, expires) = (present.entry.number() <= cutoff, present.expires);
@@ -1213,7 +1217,7 @@ impl NodeState {
         lease: Duration,
     ) -> Option<Vote> {
         let now = reading.time;
-        if !is_open(reading, asked.since()) {
+        if !accepts_reclaim(reading, asked.since()) {
             return None;
         }
         // The owner's release may have overtaken this reclaim. Over HTTP, the writer of an upgrade is released like a
@@ -1262,7 +1266,7 @@ impl NodeState {
             }
             replaced.push((other.owner, is_upgrade));
         }
-        let revocation = self.lock(&stored::key(lock, owner.as_str()), now);
+        let revocation = self.lock(&stored::revocation_key(lock, owner.as_str()), now);
         if revocation.is_some_and(|it| earliest <= it.entry.number()) {
             return Some(Vote::blocked_by(Blocker::Revocation, Duration::ZERO));
         }
@@ -1462,7 +1466,7 @@ impl NodeState {
         now: WallTime,
     ) -> Option<Vote> {
         // The hash would slow down each extension.
-        let key = self.has_revocations.then(|| stored::key(name, owner))?;
+        let key = self.has_revocations.then(|| stored::revocation_key(name, owner))?;
         self.lock(&key, now).filter(|revocation| entry.since() <= revocation.entry.number())?;
         let remaining = Some(self.lock(name, now)?.expires.saturating_since(now));
         Some(Vote::Held { remaining, since: Some(Blocker::Revocation.acquired_at()) })
@@ -1749,14 +1753,14 @@ fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
     (owner.as_str().into(), is_upgrade)
 }
 
-fn takes(reading: &Reading<'_>, cutoff: u64) -> bool {
+fn takes_cutoff(reading: &Reading<'_>, cutoff: u64) -> bool {
     let marker = reading.marker.filter(|stored| stored.recovery.is_some());
     let behind = marker.map(|stored| stored.token_lead().saturating_sub(TOKEN_LEAD));
-    behind.is_some_and(|behind| is_timely(cutoff, reading.time.plus(behind)))
+    behind.is_some_and(|behind| is_timely_cutoff(cutoff, reading.time.plus(behind)))
 }
 
 /// Whether the node waits with reclaims, and may have forgotten this token.
-fn is_open(reading: &Reading<'_>, token: u64) -> bool {
+fn accepts_reclaim(reading: &Reading<'_>, token: u64) -> bool {
     reading.marker.is_some_and(|stored| {
         stored.is_paused(reading.time) && token <= stored.marker.floor_base.as_u64()
     })

@@ -302,7 +302,7 @@ pub(crate) const REMEDY: &str =
 /// A fault of a command that was sent, so it may take effect.
 impl From<RedisError> for Fault {
     fn from(error: RedisError) -> Self {
-        Self::maybe_executed(kind(&error), with_remedy(&error))
+        Self::maybe_executed(fault_kind(&error), with_remedy(&error))
     }
 }
 
@@ -313,8 +313,8 @@ impl From<ServerError> for Fault {
 }
 
 /// A fault before a command was sent.
-pub(crate) fn of_connect(error: &RedisError) -> Fault {
-    let kind = match kind(error) {
+pub(crate) fn fault_of_connect(error: &RedisError) -> Fault {
+    let kind = match fault_kind(error) {
         FaultKind::Disconnected => FaultKind::Unreachable,
         kind => kind,
     };
@@ -322,8 +322,8 @@ pub(crate) fn of_connect(error: &RedisError) -> Fault {
 }
 
 /// A fault while a connection is opened. An error of the server is shown with the command that it answers.
-pub(crate) fn of_command(command: &str, error: &RedisError) -> Fault {
-    let fault = of_connect(error);
+pub(crate) fn fault_of_command(command: &str, error: &RedisError) -> Fault {
+    let fault = fault_of_connect(error);
     match error.code() {
         Some(_) => Fault::unsent(fault.kind, format!("{command}: {}", fault.detail)),
         // Without RESP3, this is the first command that such a proxy does not know.
@@ -335,14 +335,14 @@ pub(crate) fn of_command(command: &str, error: &RedisError) -> Fault {
 }
 
 /// The fault of this answer to a command, which is named.
-pub(crate) fn of_answer(command: &str, error: ServerError) -> Fault {
+pub(crate) fn fault_of_answer(command: &str, error: ServerError) -> Fault {
     let fault = Fault::from(error);
     Fault::maybe_executed(fault.kind, format!("{command}: {}", fault.detail))
 }
 
 /// Whether this answer is that of a replica to a write.
 pub(crate) fn is_read_only(answer: &Value) -> bool {
-    matches!(answer, Value::ServerError(error) if kind(&error.clone().into()) == FaultKind::ReadOnly)
+    matches!(answer, Value::ServerError(error) if fault_kind(&error.clone().into()) == FaultKind::ReadOnly)
 }
 
 /// The fault if this answer says that another server has the slot, or is getting it.
@@ -355,7 +355,7 @@ pub(crate) fn redirection(answer: &Value) -> Option<Fault> {
     }
 }
 
-fn kind(error: &RedisError) -> FaultKind {
+fn fault_kind(error: &RedisError) -> FaultKind {
     let message = format!("-{}", detail(error));
     if let Some((_, kind)) = KINDS.iter().find(|(part, _)| message.contains(part)) {
         return *kind;

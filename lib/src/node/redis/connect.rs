@@ -63,7 +63,7 @@ where
     F: Future<Output = RedisResult<MultiplexedConnection>> + Send + 'static,
 {
     let link = |connected: RedisResult<MultiplexedConnection>| {
-        let redis = connected.map_err(|error| codec::of_connect(&error))?;
+        let redis = connected.map_err(|error| codec::fault_of_connect(&error))?;
         Ok(Link {
             redis,
             listener: Listener::none(),

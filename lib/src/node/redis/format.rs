@@ -31,7 +31,7 @@ pub(crate) fn refusal(text: &str) -> Fault {
         return unsuitable(problem);
     }
     // A marker that ends before the words of all markers is none of everlock's.
-    let is_marker = marker::read(&mut text.split(' ').skip(1)).is_some();
+    let is_marker = marker::read_common_words(&mut text.split(' ').skip(1)).is_some();
     match format_of(text) {
         Some((format, _)) if format > FORMAT => newer(format),
         Some((format, None)) if format < OLDEST && is_marker => older(format),

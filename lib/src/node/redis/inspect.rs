@@ -83,7 +83,9 @@ impl Checker {
         let started = self.connection.clock.now();
         let (facts, admission, found, loss) = loop {
             let (facts, findings) = match self.first.take() {
-                Some(first) => read(&self.connection, first).await.map(|it| (it.0, Some(it.1)))?,
+                Some(first) => read_first_answers(&self.connection, first)
+                    .await
+                    .map(|it| (it.0, Some(it.1)))?,
                 None => (self.connection.facts_after(self.facts_after).await?, None),
             };
             let is_early = findings.is_some();
@@ -388,7 +390,7 @@ async fn until_tokens_fit(Marked { time, stored, .. }: &Marked) {
 type Findings = (Option<String>, Result<FoundMarker, Fault>, bool);
 
 /// Three commands each to try the commands, for the settings, and for the marker. The question for a `sign` follows.
-pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
+pub(crate) fn first_questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
     let mut write = try_commands(keys);
     ask_for_settings(&mut write);
     ask_for_marker(&mut write, keys);
@@ -399,8 +401,11 @@ pub(crate) fn questions(keys: &Keys, sign: Option<&Sign>) -> Pipeline {
     write
 }
 
-/// Reads the answers to the [`questions`].
-async fn read(connection: &Connection, answers: FirstAnswers) -> Result<(Facts, Findings), Fault> {
+/// Reads the answers to the [`first_questions`].
+async fn read_first_answers(
+    connection: &Connection,
+    answers: FirstAnswers,
+) -> Result<(Facts, Findings), Fault> {
     let FirstAnswers { values, times: times @ [asked_at, _] } = answers;
     let mut values = values.into_iter();
     let [tried, settings, marker] = [(); 3].map(|()| values.by_ref().take(3).collect::<Vec<_>>());

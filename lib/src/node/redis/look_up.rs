@@ -157,7 +157,7 @@ impl LookUpSchedule {
     fn begin(&mut self, now: Moment) {
         if self.running.is_terminated() {
             (self.started, self.uses) = (now, 0);
-            self.running = run(&self.look_up).fuse();
+            self.running = run_look_up(&self.look_up).fuse();
         }
     }
 
@@ -340,8 +340,9 @@ impl LookUpSchedule {
 
     /// Why the server's votes don't count; `None` if they do.
     pub(crate) fn refusal(&self, now: Moment) -> Option<Fault> {
-        (!self.is_confirmed(now))
-            .then(|| vote::refusal(self.failure.as_ref(), self.with_peers().longest_lease(now)))
+        (!self.is_confirmed(now)).then(|| {
+            vote::look_up_refusal(self.failure.as_ref(), self.with_peers().longest_lease(now))
+        })
     }
 
     /// Like [`LookUpSchedule::refusal`], for a ping. It waits for no look-up, since it grants nothing.
@@ -351,7 +352,7 @@ impl LookUpSchedule {
 
     /// The problem, while look-ups fail.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.failure.as_ref().map(vote::warning)
+        self.failure.as_ref().map(vote::look_up_warning)
     }
 }
 
@@ -368,7 +369,7 @@ pub(crate) enum LookUpProgress {
     Ended(Result<FoundServer, Fault>, Dns),
 }
 
-fn run(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
+fn run_look_up(look_up: &LookUp) -> BoxFuture<'static, LookUpProgress> {
     let (delay, found, time) = (DnsDelay::default(), look_up.server(), look_up.timeout());
     let measured = delay.clone();
     let mut found = async move { measured.measure(found).await }.boxed();

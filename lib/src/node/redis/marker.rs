@@ -198,7 +198,9 @@ pub(crate) async fn apply(
             Some(Value::Array(answer)) => {
                 FoundMarker::new(&answer, found.marked.run, [sent, connection.clock.now()])?
             }
-            Some(Value::ServerError(error)) => return Err(codec::of_answer("EVALSHA", error)),
+            Some(Value::ServerError(error)) => {
+                return Err(codec::fault_of_answer("EVALSHA", error));
+            }
             _ => return Err(unreadable()),
         };
         if found.text == after {
@@ -242,7 +244,7 @@ pub(super) fn text(marker: &Value) -> Result<String, Fault> {
         Value::Nil => Ok(String::new()),
         // Only the first format has a marker that is no text.
         Value::ServerError(error) if error.code() == "WRONGTYPE" => Err(format::older(1)),
-        Value::ServerError(error) => Err(codec::of_answer("GET", error.clone())),
+        Value::ServerError(error) => Err(codec::fault_of_answer("GET", error.clone())),
         marker => codec::text(marker).map(ToOwned::to_owned).ok_or_else(unreadable),
     }
 }

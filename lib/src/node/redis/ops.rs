@@ -33,7 +33,9 @@ use crate::protocol::members::marker::{ServerRun, StoredMarker};
 use crate::protocol::op::{AcquireMode, NewLease, Op, Turn};
 use crate::protocol::reading::Reading;
 use crate::protocol::shared::{Access, PermitNumbers, Take, is_recorded};
-use crate::protocol::stored::{self, Entry, HEAD_BYTES, RoundId, StoredOwner, digits, rest};
+use crate::protocol::stored::{
+    self, Entry, HEAD_BYTES, RoundId, StoredOwner, digits, rest_of_minimum,
+};
 use crate::protocol::token::FencingToken;
 use crate::protocol::vote::{Fault, FaultKind, Reply, Vote};
 use crate::time::{WallTime, micros, millis_ceil};
@@ -91,7 +93,13 @@ pub(crate) fn add(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState)
         Op::Extend { .. } => extend(write, keys, iter::once(op), max_lease),
         Op::Copy { lock, owner, number, acquired_at, lease, min_hold } => {
             let value = Entry::Pinned { number: *number, since: *acquired_at }.value(owner);
-            copy(write, keys, lock, &value, rest(*min_hold, *acquired_at, *number).max(*lease));
+            copy(
+                write,
+                keys,
+                lock,
+                &value,
+                rest_of_minimum(*min_hold, *acquired_at, *number).max(*lease),
+            );
         }
         Op::Revoke { key, number, acquired_at, life } => {
             let value =
@@ -223,7 +231,8 @@ pub(crate) fn extend<'a>(
     }
     for extension in extensions.clone() {
         if let Op::Extend { lock, owner, .. } = extension {
-            let (prefix, hash) = (keys.prefix().as_bytes(), stored::hash(lock, owner.as_str()));
+            let (prefix, hash) =
+                (keys.prefix().as_bytes(), stored::revocation_hash(lock, owner.as_str()));
             call.arg(Joined([prefix, stored::KEY_PREFIX.as_bytes(), &hash]));
         }
     }
@@ -294,7 +303,7 @@ pub(crate) fn reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) ->
             Reply::without_clock(Vote::NotALock)
         }
         Some(error) => Reply::failed(error.clone().into()),
-        None => read(op, values, reading).unwrap_or_else(|| {
+        None => read_reply(op, values, reading).unwrap_or_else(|| {
             let detail = "the server's answer can't be read";
             Reply::failed(Fault::maybe_executed(FaultKind::Unexpected, detail))
         }),
@@ -395,7 +404,7 @@ pub(crate) fn note_of(op: &Op, values: &[Value]) -> Option<Arc<str>> {
 }
 
 /// `None` if the answer can't be read.
-fn read(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
+fn read_reply(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Option<Reply> {
     if op.opens_shares() {
         return read_shares(op, values, reading);
     }
@@ -535,7 +544,7 @@ fn begin_call<'a>(
 }
 
 /// Adds a call of a script that includes `holders.lua`, without its arguments.
-pub(crate) fn call<'a>(
+pub(crate) fn add_holders_call<'a>(
     write: &'a mut Pipeline,
     script_of: &Script,
     of: (&Keys, &Resource),
@@ -548,7 +557,9 @@ fn add_shares(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
     let KnownState { max_lease, may_be_paused } = known;
     let Some(lock) = op.lock() else { return };
     let holder = |write, operation: &str, owner: &OwnerId, is_upgrade: bool| {
-        call(write, &HOLDER, (keys, lock)).arg(operation).arg(field(owner.as_str(), is_upgrade))
+        add_holders_call(write, &HOLDER, (keys, lock))
+            .arg(operation)
+            .arg(field(owner.as_str(), is_upgrade))
     };
     let release = |write, owner: &OwnerId, is_upgrade: bool, up_to: String, sign: &str| {
         let script = variant(&RELEASE_SHARE, keys.is_sharded);
@@ -562,7 +573,7 @@ fn add_shares(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
                  owner: &OwnerId,
                  (number, acquired_at),
                  permits: Option<&PermitNumbers>| {
-        let stale = call(write, &STALE, (keys, lock)).arg(operation);
+        let stale = add_holders_call(write, &STALE, (keys, lock)).arg(operation);
         stale.arg(field(owner.as_str(), permits.is_some_and(PermitNumbers::is_exclusive)));
         stale.arg(Entry::Pinned { number, since: acquired_at }.head());
         stale.arg(permits.map(|permits| (permits.total, PermitNumbers::text(&permits.numbers))));
@@ -590,7 +601,8 @@ fn add_shares(write: &mut Pipeline, keys: &Keys, op: &Op, known: KnownState) {
             });
         }
         Op::Reclaim { owner, permits, number, acquired_at, lease, .. } => {
-            let (reclaim, permits) = (call(write, &RECLAIM, (keys, lock)), permits.as_deref());
+            let (reclaim, permits) =
+                (add_holders_call(write, &RECLAIM, (keys, lock)), permits.as_deref());
             reclaim.arg(field(owner.as_str(), permits.is_some_and(PermitNumbers::is_exclusive)));
             reclaim.arg(Entry::Pinned { number: *number, since: *acquired_at }.head());
             reclaim.arg(millis_ceil(*lease));
@@ -674,7 +686,7 @@ fn reservation(turn: Turn, limit: u16) -> String {
 }
 
 /// The word and the other fields of an answer.
-fn answer(values: &[Value]) -> Option<(&str, &[Value])> {
+fn split_share_answer(values: &[Value]) -> Option<(&str, &[Value])> {
     let [Value::Array(answer)] = values else { return None };
     let (word, fields) = answer.split_first()?;
     Some((text(word)?, fields))
@@ -694,7 +706,7 @@ pub(crate) fn permits(op: &Op, values: &[Value], vote: &Vote) -> Option<PermitNu
             total: take.access.total(),
         });
     }
-    let (total, numbers) = match answer(values)? {
+    let (total, numbers) = match split_share_answer(values)? {
         ("granted" | "unfenced", [total, numbers, ..]) | ("extended", [_, _, total, numbers]) => {
             (total, numbers)
         }
@@ -706,7 +718,7 @@ pub(crate) fn permits(op: &Op, values: &[Value], vote: &Vote) -> Option<PermitNu
 
 /// The vote on a reclaim.
 fn reclaimed(values: &[Value], reading: &Reading<'_>) -> Option<Vote> {
-    Some(reading.of_reclaim(match answer(values)? {
+    Some(reading.of_reclaim(match split_share_answer(values)? {
         ("reclaimed", [left, head]) => {
             let acquired_at = Some(Entry::parse(text(head)?)?.0.since());
             Some(Vote::Extended {
@@ -737,7 +749,7 @@ fn read_shares(op: &Op, values: &[Value], reading: Option<&Reading<'_>>) -> Opti
         (Op::Reclaim { .. }, _) => return reclaimed(values, reading?).map(Reply::without_clock),
         _ => {}
     }
-    let (word, mut fields) = answer(values)?;
+    let (word, mut fields) = split_share_answer(values)?;
     let millis = |left: &Value| number(left).map(Duration::from_millis);
     let (mut accepted, mut subscribers) = (false, None);
     if let Op::AcquireShare { turn, .. } = op {

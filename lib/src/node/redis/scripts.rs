@@ -104,7 +104,7 @@ static CONSTANTS: LazyLock<[(&str, String); 25]> = LazyLock::new(|| {
         ("UPGRADABLE_PERMIT", UPGRADABLE_PERMIT.to_string()),
         ("BEHIND_WAITER", Blocker::EarlierWaiter.acquired_at().to_string()),
         ("BEYOND_TOTAL", Blocker::HigherPermit.acquired_at().to_string()),
-        ("NEXT_OWNER_PATTERN", stored::lua_pattern()),
+        ("NEXT_OWNER_PATTERN", stored::next_owner_pattern()),
     ]
 });
 

@@ -149,7 +149,7 @@ impl Server {
     ) -> Result<(), Fault> {
         let write = ops::mark(&self.0.keys, seen, new, latest);
         match self.0.send_with_scripts(&write).await?.pop() {
-            Some(Value::ServerError(error)) => Err(codec::of_answer("EVALSHA", error)),
+            Some(Value::ServerError(error)) => Err(codec::fault_of_answer("EVALSHA", error)),
             _ => Ok(()),
         }
     }
@@ -164,7 +164,7 @@ impl Server {
     ) -> Result<(), Fault> {
         let Self(mut connection) = self;
         let code = variant(&WAITING_LIST, connection.keys.is_sharded);
-        let write = call(code, &connection.keys, lock, change);
+        let write = waiting_list_call(code, &connection.keys, lock, change);
         connection.call(code, &write).await
     }
 }
@@ -201,7 +201,12 @@ fn connected(line: &str) -> Option<Connected> {
 }
 
 /// The call of `waiting_list.lua`, which has this `code`.
-pub(crate) fn call(code: &Script, keys: &Keys, lock: &Resource, change: PlaceChange) -> Pipeline {
+pub(crate) fn waiting_list_call(
+    code: &Script,
+    keys: &Keys,
+    lock: &Resource,
+    change: PlaceChange,
+) -> Pipeline {
     let text = |place: Option<Place>| place.map_or_default(|it| it.to_string());
     let key = |suffix| [keys.prefix(), &lock.companion(suffix)].concat();
     let mut write = Pipeline::new();

@@ -236,7 +236,7 @@ impl Witness {
         }
         let entries = values.iter().map(|lock| lock.and_then(|it| it.shares.as_deref()));
         let entries: Vec<_> = entries.map(Option::unwrap_or_default).collect();
-        let (mut owners, mut shares) = (candidates(values, nodes), copies(&entries, nodes));
+        let (mut owners, mut shares) = (candidates(values, nodes), share_copies(&entries, nodes));
         add_converting(values, nodes, (&mut owners, &mut shares));
         Self { owners, shares, missed: Vec::new() }
     }
@@ -337,7 +337,7 @@ impl StoredShare {
 }
 
 /// The entries and permits in a witness that may have been on a quorum of the cluster's `nodes`.
-pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShare> {
+pub(crate) fn share_copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShare> {
     let unread = nodes - witness.len();
     let merged = |seen: Vec<&StoredShare>| {
         let mut copy = (*seen.first()?).clone();
@@ -358,7 +358,7 @@ pub(crate) fn copies(witness: &[&[StoredShare]], nodes: usize) -> Vec<StoredShar
 }
 
 /// The entries of the rebuilt node that the `copies` of a later witness lack, in whole or in part.
-pub(crate) fn ended(own: &[StoredShare], copies: &[StoredShare]) -> Vec<EndedShare> {
+pub(crate) fn ended_shares(own: &[StoredShare], copies: &[StoredShare]) -> Vec<EndedShare> {
     let held = by_owner([copies]);
     let ended = |own: &StoredShare| match held.get(&own.id()).and_then(|all| all.first()) {
         Some(copy) if copy.permits.contains(&own.permits) => None,

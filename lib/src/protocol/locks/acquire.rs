@@ -241,7 +241,7 @@ impl Acquire {
         if matches!(reason, Failure::Contended { .. }) {
             self.effects.extend(goal.limit_for_others(replies).map(Effect::Reserve));
         }
-        let must_adopt = !round.adopts && quorum::is_needed(replies) == Some(true);
+        let must_adopt = !round.adopts && quorum::needs_adoption(replies) == Some(true);
         let lost = Lost { round, votes, reason, has_low_ticket, must_adopt };
         if must_adopt {
             self.state = State::ReadingTombstones(lost.into());

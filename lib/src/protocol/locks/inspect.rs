@@ -172,7 +172,7 @@ pub(crate) struct ShareHolder {
 }
 
 /// The holders by the entries of the nodes that have answered, the longest first.
-pub(crate) fn holders<'a>(
+pub(crate) fn share_holders<'a>(
     nodes: impl IntoIterator<Item = &'a [StoredShare]>,
     quorum: usize,
 ) -> Vec<ShareHolder> {

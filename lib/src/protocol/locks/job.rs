@@ -245,7 +245,7 @@ pub struct LastRun {
 }
 
 /// The key of the record of this lock.
-pub(crate) fn key(lock: &Resource) -> Result<Resource, InvalidName> {
+pub(crate) fn record_key(lock: &Resource) -> Result<Resource, InvalidName> {
     Resource::new(lock.companion("~run"))
 }
 
@@ -420,7 +420,7 @@ pub(crate) struct Start<'a> {
 
 /// A digest that identifies the holder of a run without showing its owner id.
 fn digest(lock: &Resource, owner: &str) -> String {
-    String::from_utf8_lossy(&stored::hash(lock, owner)[..16]).into_owned()
+    String::from_utf8_lossy(&stored::revocation_hash(lock, owner)[..16]).into_owned()
 }
 
 #[cfg(test)]

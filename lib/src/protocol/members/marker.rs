@@ -139,7 +139,7 @@ impl Marker {
 
 impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write(f, PREPARED, self)
+        write_common_words(f, PREPARED, self)
     }
 }
 
@@ -225,7 +225,7 @@ const PREPARED: &str = "2";
 const NONE: &str = "-";
 
 /// Writes the words that all markers have.
-fn write(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) -> fmt::Result {
+fn write_common_words(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) -> fmt::Result {
     let micros = WallTime::as_micros;
     let word = |word: Option<String>| word.unwrap_or_else(|| NONE.to_owned());
     let baseline = |baseline: Baseline| {
@@ -259,11 +259,13 @@ fn write(f: &mut fmt::Formatter<'_>, version: &str, marker: &Marker) -> fmt::Res
 /// Reads the value of `everlock~marker`. `None` unless it is a prepared marker.
 fn parse_prepared(text: &str) -> Option<Marker> {
     let mut words = text.split(' ');
-    (words.next()? == PREPARED).then(|| read(&mut words))?.filter(|marker| marker.nonce.is_some())
+    (words.next()? == PREPARED)
+        .then(|| read_common_words(&mut words))?
+        .filter(|marker| marker.nonce.is_some())
 }
 
 /// Reads the words that all markers have, after the version.
-pub(crate) fn read<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Marker> {
+pub(crate) fn read_common_words<'a>(words: &mut impl Iterator<Item = &'a str>) -> Option<Marker> {
     let mut word = || words.next();
     let time = |word: &str| word.parse().ok().map(WallTime::from_micros);
     // Fields are evaluated in the order in which they are written here.
@@ -544,7 +546,7 @@ impl fmt::Display for StoredMarker {
                 format!("rebuilding:{}:{copied}", until.as_micros())
             }
         };
-        write(f, &settings.format().to_string(), &common)?;
+        write_common_words(f, &settings.format().to_string(), &common)?;
         let position = Some(generations.position).filter(|position| *position != NO_POSITION);
         write!(
             f,
@@ -585,7 +587,7 @@ impl StoredMarker {
         if !matches!(version, "3" | "4" | "5") {
             return parse_prepared(value).map(Self::from);
         }
-        let mut marker = read(&mut words)?;
+        let mut marker = read_common_words(&mut words)?;
         let (from, claim) = (std::mem::take(&mut marker.voting_from), marker.nonce.take());
         let nodes = marker.cluster.nodes;
         let mut word = || words.next();
@@ -902,7 +904,7 @@ mod tests {
         for marker in [marker, prepared] {
             let text = marker.to_string();
             assert_eq!(parse_prepared(&text).is_some(), marker.nonce.is_some(), "{text}");
-            assert_eq!(read(&mut text.split(' ').skip(1)), Some(marker), "{text}");
+            assert_eq!(read_common_words(&mut text.split(' ').skip(1)), Some(marker), "{text}");
         }
     }
 

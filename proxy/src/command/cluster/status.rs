@@ -18,7 +18,7 @@ use super::row::{Clients, NodeRow, Period, last_pause};
 use crate::identity::{effect_of_sign, has_sign};
 use crate::routes::common::pause::PauseNotice;
 use crate::settings::{GLOBAL_PREFIX_ENV, NodeAccess, shown, text};
-use crate::terminal::output::{JsonArg, Result, columns, is_json};
+use crate::terminal::output::{JsonArg, Result, is_json, table_lines};
 
 /// The time for each answer of a node.
 const NODE_TIME: Duration = Duration::from_secs(2);
@@ -261,7 +261,7 @@ impl ClusterState {
         let mut lines = vec![titles.collect::<Vec<_>>()];
         lines
             .extend(rows.iter().map(|row| row.cells().into_iter().map(|(_, cell)| cell).collect()));
-        println!("{}", columns(lines, u16::MAX));
+        println!("{}", table_lines(lines, u16::MAX));
         let clusters = rows.iter().filter_map(|row| row.cluster.as_deref());
         for cluster in clusters.collect::<BTreeSet<_>>() {
             println!("cluster {cluster}");

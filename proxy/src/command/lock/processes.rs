@@ -15,8 +15,9 @@ use everlock::clock::Moment;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, wait};
 
+use super::descendants::{self, Process};
 use super::link::Link;
-use super::warden::{self, Event, KILL_EVERY, Order, Process, WARDEN, not_started};
+use super::warden::{Event, KILL_EVERY, Order, WARDEN, not_started};
 use crate::terminal::output::{Failure, Result, print_stderr};
 
 /// How long to wait for the warden to exit.
@@ -53,7 +54,7 @@ impl Processes {
     pub(super) async fn start(program: Program, valid_until: Moment) -> Result<(Self, Pid)> {
         warden::adopt_orphans();
         let has_children = wait(WaitOptions::NOHANG).is_ok();
-        let foreign = if has_children { warden::of(getpid(), &[]) } else { Vec::new() };
+        let foreign = if has_children { descendants::of(getpid(), &[]) } else { Vec::new() };
         let mut command = warden::hidden(WARDEN).map_err(not_started)?;
         let (mut link, theirs) = Link::to(&mut command).map_err(not_started)?;
         link.send(&Order::ValidUntil(valid_until.since_origin()));
@@ -124,17 +125,17 @@ impl Processes {
     /// The processes that still exist. Always empty on systems other than Linux.
     fn list(&self) -> Vec<Process> {
         match self.warden {
-            Some(warden) => warden::of(warden, &[]),
-            None => warden::of(getpid(), &self.foreign),
+            Some(warden) => descendants::of(warden, &[]),
+            None => descendants::of(getpid(), &self.foreign),
         }
     }
 
     pub(super) fn signal_group(&self, signals: &[Signal]) {
-        warden::signal(self.group, Vec::new, signals);
+        descendants::signal(self.group, Vec::new, signals);
     }
 
     pub(super) fn signal_all(&self, signals: &[Signal]) {
-        warden::signal(self.group, || self.list(), signals);
+        descendants::signal(self.group, || self.list(), signals);
     }
 
     /// Lets the remaining processes run without the lock, and reaps the warden.
@@ -197,7 +198,7 @@ impl Leftovers {
         let (own_group, terminated) = (processes.group, Arc::clone(&self.terminated));
         // A search among many processes would delay the renewals.
         tokio::task::spawn_blocking(move || {
-            let left = warden::of(warden, &[]);
+            let left = descendants::of(warden, &[]);
             let mut terminated = terminated.lock();
             // A parent that still runs ends its children in its own order.
             for orphan in left.iter().filter(|process| process.parent == warden) {

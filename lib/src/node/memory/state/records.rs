@@ -141,7 +141,7 @@ pub(super) struct Reservation {
 }
 
 /// Sets, removes or counts reservations. `is_open` says whether the lock is free or shared.
-pub(super) fn vote(
+pub(super) fn reservation_vote(
     reservations: &mut Vec<Reservation>,
     op: &Op,
     is_open: bool,

@@ -148,7 +148,8 @@ impl Connection {
         // If the server refuses the connection, its first answer is the reason.
         let (info, _) = join(redis.send_packed_command(info.arg(section)), named).await;
         let info = info.and_then(text);
-        let info = info.map_err(|error| codec::lacks("INFO", codec::of_command("INFO", &error)))?;
+        let info =
+            info.map_err(|error| codec::lacks("INFO", codec::fault_of_command("INFO", &error)))?;
         let (info, known) = (Info::new(&info), Arc::<KnownFacts>::default());
         if section.is_none() {
             known.note(&info, Sections::All { asked_at: Moment::default() });

@@ -126,7 +126,7 @@ impl Dialer {
         // Along with a login, the redis crate would hide the server's error.
         if self.db != 0 {
             let selected = redis::cmd("SELECT").arg(self.db).exec_async(&mut redis).await;
-            selected.map_err(|error| codec::of_command("SELECT", &error))?;
+            selected.map_err(|error| codec::fault_of_command("SELECT", &error))?;
         }
         let renewal = self.login.renewal(&redis, credentials);
         Ok(Link { redis, listener, renewal, naming, place: Place { address: peer, deployment: 0 } })
@@ -178,7 +178,7 @@ impl Dialer {
     ) -> Result<WithPeer<MultiplexedConnection>, Fault> {
         let (settings, config) = (RedisConnectionInfo::default(), AsyncConnectionConfig::new());
         let connected = self.connect(address, settings, config).await;
-        let (mut redis, peer) = connected.map_err(|error| codec::of_connect(&error))?;
+        let (mut redis, peer) = connected.map_err(|error| codec::fault_of_connect(&error))?;
         if let Some(credentials) = credentials {
             let answer = auth(credentials).exec_async(&mut redis).await;
             answer.map_err(|error| self.explained("AUTH", &error, Some(credentials)))?;
@@ -290,7 +290,7 @@ impl Dialer {
         error: &RedisError,
         credentials: Option<&Credentials>,
     ) -> Fault {
-        let fault = codec::of_command(command, error);
+        let fault = codec::fault_of_command(command, error);
         let is_padded = credentials.is_some_and(|it| it.password.trim() != it.password);
         let lacks_password = credentials.is_some_and(|it| it.password.is_empty());
         let hint = match fault.kind {
@@ -320,7 +320,7 @@ fn lacks_resp3(error: &RedisError, has_login: bool) -> bool {
     match error.code() {
         Some("NOPROTO" | "NOPERM") => true,
         Some("NOAUTH") => has_login,
-        Some("ERR") => codec::of_connect(error).kind == FaultKind::Unexpected,
+        Some("ERR") => codec::fault_of_connect(error).kind == FaultKind::Unexpected,
         _ => error.kind() == ErrorKind::RESP3NotSupported,
     }
 }

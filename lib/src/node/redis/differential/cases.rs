@@ -99,7 +99,7 @@ impl Client {
     }
 
     fn revoke(self, at: u64) -> Op {
-        let key = stored::key(&main_lock(), self.owner);
+        let key = stored::revocation_key(&main_lock(), self.owner);
         Op::Revoke { key, number: number(at), acquired_at: number(at), life: 8 * SECOND }
     }
 }

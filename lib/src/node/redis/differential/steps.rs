@@ -939,13 +939,13 @@ impl Steps {
             O::Inspect => Op::Inspect { lock },
             O::RecordStep => Op::RecordStep { lock, number },
             O::Revoke => Op::Revoke {
-                key: stored::key(&lock, owner.as_str()),
+                key: stored::revocation_key(&lock, owner.as_str()),
                 number,
                 acquired_at,
                 life: self.lease(data),
             },
             O::RecordRun => Op::RecordRun {
-                key: job::key(&lock).unwrap(),
+                key: job::record_key(&lock).unwrap(),
                 version: number,
                 started: acquired_at,
                 text: owner.as_str().into(),

@@ -154,7 +154,12 @@ impl Run<'_> {
             permits: self.permits,
             roll_call,
         };
-        let call = server::call(&WAITING_LIST, &ChannelKind::Plain.keys(), &main_lock(), change);
+        let call = server::waiting_list_call(
+            &WAITING_LIST,
+            &ChannelKind::Plain.keys(),
+            &main_lock(),
+            change,
+        );
         self.server.call(&call).await;
     }
 }

@@ -152,9 +152,9 @@ where
         let created = self.pool.manager().create();
         let created = tokio::time::timeout(create.unwrap_or(Duration::MAX), created).await;
         let created = created.map_err(|_| fault(PoolError::Timeout(TimeoutType::Create)))?;
-        let mut redis = created.map_err(|error| codec::of_connect(&error))?;
+        let mut redis = created.map_err(|error| codec::fault_of_connect(&error))?;
         let answer = redis::cmd("INFO").arg("cluster").exec_async(&mut redis).await;
-        match answer.map_err(|error| codec::of_connect(&error).kind) {
+        match answer.map_err(|error| codec::fault_of_connect(&error).kind) {
             Err(FaultKind::NotAuthenticated | FaultKind::NoPermission) => {
                 self.with_hooks(wait).await.map_err(fault)
             }
@@ -203,7 +203,7 @@ where
 
 fn fault(error: PoolError<RedisError>) -> Fault {
     match error {
-        PoolError::Backend(error) => codec::of_connect(&error),
+        PoolError::Backend(error) => codec::fault_of_connect(&error),
         PoolError::Timeout(_) => Fault::unsent(FaultKind::Timeout, format!("its pool: {error}")),
         error => Fault::unsent(FaultKind::Unreachable, format!("its pool: {error}")),
     }

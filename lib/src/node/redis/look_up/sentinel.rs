@@ -196,7 +196,7 @@ impl Sentinel {
         let commands = View::commands(name);
         let answers = redis.send_packed_commands(&commands, 0, commands.len()).await;
         answers.and_then(View::read).map_err(|error| {
-            let fault = codec::of_command("SENTINEL", &error);
+            let fault = codec::fault_of_command("SENTINEL", &error);
             if !fault.detail.contains("unknown command") {
                 return fault;
             }

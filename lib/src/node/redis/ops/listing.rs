@@ -52,7 +52,7 @@ pub(crate) async fn shorten(
     most: Duration,
 ) -> Result<Response, Fault> {
     let mut write = Pipeline::new();
-    let call = super::call(&mut write, &SHORTEN, (&connection.keys, lock));
+    let call = super::add_holders_call(&mut write, &SHORTEN, (&connection.keys, lock));
     call.arg(owner).arg(millis_ceil(most));
     connection.call(&SHORTEN, &write).await.map(Response::Done)
 }

@@ -68,7 +68,7 @@ pub(crate) async fn read(
     let with_entries: Vec<_> = with_entries.filter(|(_, lock)| lock.may_have_shares()).collect();
     write.clear();
     for (name, _) in &with_entries {
-        super::call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("read");
+        super::add_holders_call(&mut write, &COPY_SHARES, (&connection.keys, name)).arg("read");
     }
     let all: Vec<(u64, Vec<String>)> = connection.call_all(&COPY_SHARES, &write).await?;
     for ((_, lock), (now, fields)) in with_entries.into_iter().zip(all) {
@@ -91,7 +91,7 @@ pub(crate) async fn store(
     for (name, lock) in shared.into_iter().filter_map(|(name, lock)| Some((name, lock.as_ref()?))) {
         let entries = lock.shares.as_deref().unwrap_or_default();
         for first in (0..entries.len().max(1)).step_by(MAX_ENTRIES) {
-            let call = super::call(&mut write, &COPY_SHARES, (&connection.keys, name));
+            let call = super::add_holders_call(&mut write, &COPY_SHARES, (&connection.keys, name));
             call.arg("store").arg(claim).arg(&lock.value[..]).arg(millis_ceil(lock.lease));
             call.arg(u8::from(lock.shares.is_some() && first == 0));
             for StoredShare { owner, entry, permits, lease } in
@@ -127,7 +127,7 @@ pub(crate) async fn delete_shares(
 ) -> Result<Response, Fault> {
     let mut write = Pipeline::new();
     for (name, ids) in ended {
-        let call = super::call(&mut write, &COPY_SHARES, (&connection.keys, name));
+        let call = super::add_holders_call(&mut write, &COPY_SHARES, (&connection.keys, name));
         call.arg("delete").arg(claim);
         for ((owner, is_exclusive), numbers) in ids {
             call.arg(super::field(owner, *is_exclusive)).arg(PermitNumbers::text(numbers));

@@ -144,8 +144,9 @@ impl NodeTask {
     ) -> Option<Result<Opened, Fault>> {
         let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
         let (delay, time) = (DnsDelay::default(), self.connector.timeout());
-        let questions =
-            last_fault.is_none().then(|| inspect::questions(&self.keys, self.node.client.sign()));
+        let questions = last_fault
+            .is_none()
+            .then(|| inspect::first_questions(&self.keys, self.node.client.sign()));
         let connecting = async {
             let questions = questions.as_ref().map(|it| (it, &*self.node.environment().clock));
             let attempt = async {

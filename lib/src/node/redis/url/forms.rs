@@ -9,10 +9,11 @@ use crate::config::mistakes::masked;
 
 const ENCODED: &str =
     "special characters of a password are percent-encoded, # as %23, / as %2F and a comma as %2C";
-const AFTER_FRAGMENT: &str = "the URL has a parameter after #insecure, which must be its end: put the \
+pub(super) const AFTER_FRAGMENT: &str = "the URL has a parameter after #insecure, which must be its end: put the \
      parameters before it, as in `rediss://:PASSWORD@HOST:PORT?init=30s#insecure`";
-const SECOND_QUERY: &str = "the URL has a second ?: join further parameters with &";
-const NO_QUERY: &str = "the URL has & before its first parameter: begin the parameters with ?";
+pub(super) const SECOND_QUERY: &str = "the URL has a second ?: join further parameters with &";
+pub(super) const NO_QUERY: &str =
+    "the URL has & before its first parameter: begin the parameters with ?";
 
 const OF_SENTINELS: &str = ",…/NAME";
 

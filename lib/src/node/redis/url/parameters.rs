@@ -20,7 +20,7 @@ pub(super) const PARAMETERS: &str = "the URL has a parameter or a fragment that 
      sentinel_username=, sentinel_password= and sentinel_tls=; with TLS, which is rediss://, also \
      ssl_ca_certs=, ssl_certfile=, ssl_keyfile= and #insecure; a #, ? or & \
      of a password is percent-encoded, as %23, %3F or %26";
-const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
+pub(super) const INIT: &str = "the URL's init can't be used: it takes test, or the maximum lease from \
      100ms to 7d, such as 30s; join further parameters with &";
 const PAUSE: &str = "the URL's pause can't be used: it takes a time of at least 5s that is shorter than \
      init, as in ?init=30s&pause=5s";
@@ -63,15 +63,16 @@ const IGNORED: [&str; 4] = [
      readbuffersize socketkeepalive socketreadsize tcpkeepalive tcpnodelay writebuffersize",
 ];
 
-const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
+pub(super) const FAILOVER: &str = "the URL's failover is not known: it takes fenced, if no client can write to \
      the old primary after a failover (DNS does not ensure that)";
 pub(super) const STALE: &str = "the URL's stale can't be used: it takes the time for which the address may still lead to an old \
      server, with a unit and up to 24h, such as 45s; join further parameters with &";
-const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
+pub(super) const AOF: &str = "the URL's aof is not known: it takes trusted, if the server syncs every write, and never starts \
      from an old copy of its disk";
-const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
+pub(super) const REPLICA: &str = "the URL's replica is not known: it takes unchecked, if you have tested that everlock notices \
      a failover of this server";
-const IN_A_CLUSTER: &str = "aof has no effect in a Redis Cluster: remove it from the URL";
+pub(super) const IN_A_CLUSTER: &str =
+    "aof has no effect in a Redis Cluster: remove it from the URL";
 
 /// The values of everlock's parameters. `extra` are those that only this kind of URL has.
 pub(super) fn read(

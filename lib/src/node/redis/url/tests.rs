@@ -166,12 +166,12 @@ fn each_mistake_has_its_own_error() {
         ("redis://a?prefix=ä", PREFIX),
         (&format!("redis://a?prefix={}", "x".repeat(65)), PREFIX),
         ("redis://a?protocol=4", PROTOCOL),
-        ("redis://a?failover=yes", statements::FAILOVER),
+        ("redis://a?failover=yes", parameters::FAILOVER),
         ("redis://a?stale=45", "the URL's stale lacks a unit: write stale=45s or stale=45ms"),
-        ("redis://a?stale=25h", statements::STALE),
-        ("redis://a?aof=yes", statements::AOF),
-        ("redis://a?replica=", statements::REPLICA),
-        ("redis+cluster://a?aof=trusted", statements::IN_A_CLUSTER),
+        ("redis://a?stale=25h", parameters::STALE),
+        ("redis://a?aof=yes", parameters::AOF),
+        ("redis://a?replica=", parameters::REPLICA),
+        ("redis+cluster://a?aof=trusted", parameters::IN_A_CLUSTER),
     ] {
         assert_eq!(address(url), Err(problem.to_owned()), "{url}");
     }

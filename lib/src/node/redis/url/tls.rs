@@ -13,9 +13,9 @@ pub(super) const PARAMETERS: [&str; 5] =
 
 pub(super) const NO_TLS: &str =
     "the URL has a parameter for TLS, but no TLS: begin it with rediss://";
-const UNCHECKED: &str = "the URL's ssl_cert_reqs or ssl_check_hostname does not ask for a check: remove it, \
+pub(super) const UNCHECKED: &str = "the URL's ssl_cert_reqs or ssl_check_hostname does not ask for a check: remove it, \
      and give a private authority as ssl_ca_certs=FILE; to accept any certificate, write rediss://host:port#insecure";
-const CHECKED: &str =
+pub(super) const CHECKED: &str =
     "the URL asks for a check of the certificate, which #insecure turns off: remove one of the two";
 const NO_CERTIFICATE: &str = "the URL's ssl_keyfile needs ssl_certfile";
 

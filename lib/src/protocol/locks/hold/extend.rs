@@ -34,7 +34,7 @@ use crate::protocol::quorum::{
 };
 use crate::protocol::shared::PermitNumbers;
 use crate::protocol::step::{RELEASED, Sighting, UNKNOWN, began_after, newer};
-use crate::protocol::stored::rest;
+use crate::protocol::stored::rest_of_minimum;
 use crate::protocol::validity::Drift;
 use crate::protocol::vote::{Vote, majority};
 use crate::time::Moment;
@@ -396,7 +396,7 @@ impl<C: HolderView> Machine<C> for Extend {
                     permits: acquisition.permits.clone(),
                     number,
                     acquired_at,
-                    lease: rest(hold.min_hold, acquired_at, number).max(*lease),
+                    lease: rest_of_minimum(hold.min_hold, acquired_at, number).max(*lease),
                 }
             }
             State::CopyAndRetry { lease, .. } => hold.extend(number, self.began_by(), *lease),

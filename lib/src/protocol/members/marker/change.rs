@@ -161,7 +161,7 @@ impl Change {
         let StoredMarker { marker, recovery } = stored;
         match (self, recovery) {
             (Self::Conclude { generation: seen, finding }, _) if Some(seen) == generation => {
-                conclude(stored, finding, now);
+                apply_evidence(stored, finding, now);
             }
             (Self::Renew { generation: seen }, Some(recovery)) if Some(seen) == generation => {
                 recovery.lose(run, now);
@@ -541,7 +541,11 @@ pub(crate) struct Evidence {
 }
 
 /// Records what a client has found out about the old server, and shortens a wait that has begun by its evidence.
-pub(super) fn conclude(stored: &mut StoredMarker, finding: Result<Evidence, Gap>, now: WallTime) {
+pub(super) fn apply_evidence(
+    stored: &mut StoredMarker,
+    finding: Result<Evidence, Gap>,
+    now: WallTime,
+) {
     let lead = stored.token_lead();
     let StoredMarker { marker, recovery: Some(recovery) } = stored else { return };
     let Phase::VotesFrom { time: long_end, .. } = recovery.phase else { return };
