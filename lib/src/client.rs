@@ -2,7 +2,7 @@
 //!
 //! Each part owns its state, and may use only those below it:
 //!
-//! | folder | type | task |
+//! | module | type | task |
 //! |---|---|---|
 //! | `inspect` | functions only | status, lists, revocations and releases by force |
 //! | `guard` | `Renewer` | guards, with their renewals and conversions |

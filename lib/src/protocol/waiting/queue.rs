@@ -529,7 +529,7 @@ impl<W: Clone, L> WaitQueue<W, L> {
         if progress.last_failure.is_contended() {
             self.list_view.refused();
         } else {
-            // During an outage, new requests must not give way, so that their own attempts show them the outage.
+            // During an outage, new requests must not yield, so that their own attempts show them the outage.
             self.list_view.forget_rivals();
         }
         self.entry.must_wait();
