@@ -453,7 +453,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_lock_is_renewed_when_a_third_of_its_validity_is_over() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(9_000)));
-        let (reason, times) = ring_alarms(&clock, &renewal, |number, now| match number {
+        let (reason, times) = run(&clock, &renewal, |number, now| match number {
             1 | 2 => Renewed::Until(at(now + 9_000)),
             _ => Renewed::Gone,
         })
@@ -468,7 +468,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_interval_counts_from_the_request_and_a_failure_is_repeated_soon() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(90_000)));
-        let (_, times) = ring_alarms(&clock, &renewal, |number, now| {
+        let (_, times) = run(&clock, &renewal, |number, now| {
             clock.suspend(4_000);
             [Renewed::Until(at(now + 90_000)), Renewed::Unknown, Renewed::Gone][number - 1]
         })
@@ -480,7 +480,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failed_renewal_is_repeated_until_the_validity_ends() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(9_000)));
-        let (reason, times) = ring_alarms(&clock, &renewal, |_, _| Renewed::Unknown).await;
+        let (reason, times) = run(&clock, &renewal, |_, _| Renewed::Unknown).await;
         assert_eq!(reason, LossReason::Expired);
         assert!((9_000..9_010).contains(&clock.millis()));
         assert!((3..60).contains(&times.len()), "{times:?}");
@@ -497,7 +497,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_validity_that_ended_during_a_suspension_is_not_extended() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(9_000)));
-        let (reason, times) = ring_alarms(&clock, &renewal, |_, _| {
+        let (reason, times) = run(&clock, &renewal, |_, _| {
             clock.suspend(6_100);
             Renewed::Until(at(90_000))
         })
@@ -505,8 +505,7 @@ mod tests {
         assert_eq!((reason, times.len()), (LossReason::Expired, 1));
         assert_eq!(renewal.valid_until(), at(9_000));
         clock.suspend(90_000);
-        let (reason, times) =
-            ring_alarms(&clock, &renewal, |_, _| Renewed::Until(at(900_000))).await;
+        let (reason, times) = run(&clock, &renewal, |_, _| Renewed::Until(at(900_000))).await;
         assert_eq!((reason, times.len()), (LossReason::Expired, 0));
     }
 
@@ -516,7 +515,7 @@ mod tests {
         let renewal = Renewal::new(at(9_000)).interval(Duration::from_secs(1));
         let renewal = renewal.not_after(Some(at(4_500)));
         let extend = |_, now| Renewed::Until(at(now + 9_000));
-        let (reason, times) = ring_alarms(&clock, &renewal, extend).await;
+        let (reason, times) = run(&clock, &renewal, extend).await;
         assert_eq!((reason, times.len()), (LossReason::HeldTooLong, 4));
         assert!((13_000..13_100).contains(&clock.millis()));
     }
@@ -525,7 +524,7 @@ mod tests {
     async fn a_limit_brings_renewals_forward_and_retries_even_more() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(30_000)));
         renewal.again_by(Some(at(1_000)));
-        let (_, times) = ring_alarms(&clock, &renewal, |number, now| {
+        let (_, times) = run(&clock, &renewal, |number, now| {
             renewal.again_by((number < 3).then_some(at(now + 1_000)));
             match number {
                 1 | 3 => Renewed::Until(at(now + 30_000)),
@@ -541,7 +540,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn tiny_leases_are_not_renewed_in_a_busy_loop() {
         let (clock, renewal) = (TestClock::start(), Renewal::new(at(1)));
-        let (reason, times) = ring_alarms(&clock, &renewal, |_, _| Renewed::Unknown).await;
+        let (reason, times) = run(&clock, &renewal, |_, _| Renewed::Unknown).await;
         assert_eq!((reason, times.len()), (LossReason::Expired, 0));
     }
 }

@@ -2,7 +2,6 @@
 
 use super::Lock;
 use data_encoding::HEXLOWER;
-use everlock::internal::prelude::*;
 use ring::digest::{SHA256, digest};
 
 // These functions notice that a command under `everlock lock` waits for a lock that is held for it.
@@ -17,7 +16,7 @@ pub(crate) fn with(lock: &Lock) -> String {
 }
 
 /// The key of this lock that an `everlock lock` around this process holds, unless both can hold it.
-fn conflict(lock: &Lock) -> Option<&str> {
+pub(super) fn conflict(lock: &Lock) -> Option<&str> {
     let enclosing = enclosing();
     let is_held = |key, is_shared| enclosing.contains(&entry(key, is_shared));
     lock.keys().find(|key| is_held(key, false) || (!lock.is_shared() && is_held(key, true)))

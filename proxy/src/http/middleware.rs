@@ -18,7 +18,6 @@ use std::panic::{AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
 
 use everlock::clock::{Clock as _, Moment, SystemClock};
-use everlock::internal::prelude::*;
 use everlock::internal::{AttemptCounter, Entropy as _, SystemEntropy};
 use everlock_http_api::{Code, millis};
 use futures_util::FutureExt as _;
@@ -30,6 +29,7 @@ use hyper::{HeaderMap, Request, Response, StatusCode, Version};
 use tracing::{Instrument as _, Span};
 
 pub(crate) use self::cors::FETCH_SITE;
+use self::overload::in_turn;
 use super::body;
 use super::connections::{ConnectionPermit, Service};
 use crate::app::App;
@@ -186,34 +186,23 @@ async fn respond(
         Operation::Status => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(overload::in_turn(
-                &app.turns.reads,
-                routes::status::handle(app, &caller, request),
-            ))
-            .await
+            Box::pin(in_turn(&app.turns.reads, routes::status::handle(app, &caller, request))).await
         }
         Operation::List => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(overload::in_turn(
-                &app.turns.lists,
-                routes::list::handle(app, &caller, request),
-            ))
-            .await
+            Box::pin(in_turn(&app.turns.lists, routes::list::handle(app, &caller, request))).await
         }
         Operation::Revoke => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(overload::in_turn(
-                &app.turns.endings,
-                routes::revoke::handle(app, &caller, request),
-            ))
-            .await
+            Box::pin(in_turn(&app.turns.endings, routes::revoke::handle(app, &caller, request)))
+                .await
         }
         Operation::ForceRelease => {
             let caller = caller().await?;
             let request = body::parse(&lock_body().await?)?;
-            Box::pin(overload::in_turn(
+            Box::pin(in_turn(
                 &app.turns.endings,
                 routes::force_release::handle(app, &caller, request),
             ))
@@ -226,11 +215,7 @@ async fn respond(
             Box::pin(routes::api_key::delete(app, body::json(headers, body, limits).await?)).await
         }
         Operation::Usage => {
-            Box::pin(overload::in_turn(
-                &app.turns.reads,
-                routes::usage::handle(app, &caller().await?),
-            ))
-            .await
+            Box::pin(in_turn(&app.turns.reads, routes::usage::handle(app, &caller().await?))).await
         }
         Operation::Healthz => Ok(routes::health::alive()),
         Operation::Readyz => {

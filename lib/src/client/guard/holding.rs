@@ -589,9 +589,9 @@ mod tests {
         let redlock = Redlock::builder().memory_nodes(1).connect().await.unwrap();
         let guard = redlock.mutex("a").time_limit(Duration::from_secs(1)).lock().await.unwrap();
         let held = guard.held();
-        let hold = held.hold.upgrade().unwrap();
-        assert!(hold.expiry().is_none());
+        let holding = held.hold.upgrade().unwrap();
+        assert!(holding.expiry().is_none());
         held.lost().await;
-        assert_eq!(hold.expiry().map(|loss| loss.reason), Some(LossReason::HeldTooLong));
+        assert_eq!(holding.expiry().map(|loss| loss.reason), Some(LossReason::HeldTooLong));
     }
 }

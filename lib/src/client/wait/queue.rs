@@ -11,7 +11,6 @@ mod list;
 use std::sync::{Arc, Weak};
 
 use futures_util::StreamExt as _;
-use futures_util::future::FutureExt as _;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getpid, wait};
 
 use super::descendants::{self, Process};
 use super::link::Link;
-use super::warden::{Event, KILL_EVERY, Order, WARDEN, not_started};
+use super::warden::{self, Event, KILL_EVERY, Order, WARDEN, not_started};
 use crate::terminal::output::{Failure, Result, print_stderr};
 
 /// How long to wait for the warden to exit.

@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 
-use everlock::internal::prelude::*;
 use everlock_http_api::Code;
-use futures_util::FutureExt as _;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use everlock::clock::Clock as _;
 use everlock::internal::prelude::*;
 use everlock_http_api::Code;
 use tokio::sync::Semaphore;

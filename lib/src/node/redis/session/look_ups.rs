@@ -124,7 +124,7 @@ impl<'a> LookUps<'a> {
         match progress {
             LookUpProgress::Slow(rest) => self.schedule.run_on(rest),
             LookUpProgress::Ended(found, dns) => {
-                self.schedule.ended(found, dns, self.node.now())?
+                self.schedule.ended(found, dns, self.node.now())?;
             }
         }
         let has_failed = self.warning().is_some();
