@@ -7,9 +7,10 @@
 //! reconnects by itself.
 //!
 //! Each module uses only those before it: `codec` and `dns`, then `tls` and `connect`, then `ops` and `look_up`, then
-//! `inspect`, and last `session`, which is that task.
+//! `check`, and last `session`, which is that task.
 
 mod access;
+mod check;
 mod client_context;
 pub(crate) mod codec;
 mod connect;
@@ -19,7 +20,6 @@ mod differential;
 mod dns;
 mod evidence;
 pub(crate) mod format;
-mod inspect;
 mod look_up;
 mod marker;
 mod ops;

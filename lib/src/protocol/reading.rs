@@ -99,7 +99,7 @@ impl Reading<'_> {
         if let Some(guarded) = self.guarded(true) {
             return guarded;
         }
-        if is_highest && self.fences(token) {
+        if is_highest && self.covers_token(token) {
             return Vote::Granted;
         }
         let marker = self.marker.map(|stored| &stored.marker);
@@ -170,10 +170,10 @@ impl Reading<'_> {
 
     /// Whether the node has accepted a ticket.
     pub(crate) fn accepts(&self, ticket: FencingToken, is_highest: bool) -> bool {
-        is_highest && self.guarded(false).is_none() && self.fences(ticket)
+        is_highest && self.guarded(false).is_none() && self.covers_token(ticket)
     }
 
-    fn fences(&self, token: FencingToken) -> bool {
-        self.marker.is_some_and(|marker| marker.fences(self.time, token))
+    fn covers_token(&self, token: FencingToken) -> bool {
+        self.marker.is_some_and(|marker| marker.covers_token(self.time, token))
     }
 }

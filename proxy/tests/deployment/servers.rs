@@ -174,7 +174,7 @@ pub(crate) enum Successor {
     Empty,
 }
 
-/// Whether a server's marker lets it vote. `protocol/members/marker/text3.rs` of the library has the order of the words.
+/// Whether a server's marker lets it vote. `protocol/members/marker.rs` of the library has the order of the words.
 fn votes(server: &Server) -> bool {
     server.get(MARKER).is_some_and(|marker| {
         let words: Vec<_> = marker.split(' ').collect();

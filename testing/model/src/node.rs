@@ -387,7 +387,7 @@ impl Marker {
     }
 
     /// Whether a token counts, if it was higher than all before it.
-    pub const fn fences(&self, time: Time, token: Token) -> bool {
+    pub const fn covers_token(&self, time: Time, token: Token) -> bool {
         self.floor_base < token
             && self.highest_time < token + self.keep_floors
             && token <= time + self.max_lease

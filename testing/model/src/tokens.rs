@@ -252,7 +252,7 @@ impl Rules {
         if !self.near {
             marker.max_lease = never;
         }
-        marker.votes(time, highest_time) && marker.fences(time, write.token)
+        marker.votes(time, highest_time) && marker.covers_token(time, write.token)
     }
 }
 

@@ -88,12 +88,12 @@ impl Both {
         (!votes).then_some(Vote::Guarded { remaining, taken })
     }
 
-    fn fences(&self, token: u64, greater: bool) -> bool {
-        greater && self.marker.fences(self.now, token)
+    fn covers_token(&self, token: u64, greater: bool) -> bool {
+        greater && self.marker.covers_token(self.now, token)
     }
 
     fn taken(&self, token: u64, greater: bool) -> Vote {
-        let vote = if self.fences(token, greater) {
+        let vote = if self.covers_token(token, greater) {
             Vote::Granted
         } else {
             Vote::Unfenced { floor: None }
@@ -142,7 +142,7 @@ impl Both {
             floor.lower_to(highest);
         }
         let greater = !accepted && floor.raise_if_greater(ticket.number);
-        self.guarded(false).is_none() && self.fences(ticket.number, greater)
+        self.guarded(false).is_none() && self.covers_token(ticket.number, greater)
     }
 
     /// Executes a command in the model. Returns the vote, and whether a ticket was accepted.

@@ -49,7 +49,7 @@ pub struct LockStatus {
     /// The number of owners that hold the lock with [`permits`](crate::AcquireOptions::permits) or
     /// [`shared`](crate::AcquireOptions::shared).
     pub permits_held: u32,
-    /// These owners, the one that has held the lock longest first.
+    /// The owners of its permits or read locks, the one that has held the lock longest first.
     pub holders: Vec<Holder>,
     /// The number of writers that wait for them, and keep new readers and permits out. A writer that waits
     /// behind another one of its client may be missing.

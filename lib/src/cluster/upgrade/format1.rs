@@ -239,7 +239,7 @@ mod tests {
         };
         assert_eq!(reason(&[], "run", 1_030), None);
         assert_eq!(reason(&[], "run", 1_029), Some(NotVoting::Guarded(Duration::from_secs(1))));
-        assert_eq!(reason(&[], "other", 1_030), Some(NotVoting::Restarted));
+        assert_eq!(reason(&[], "other", 1_030), Some(NotVoting::MayHaveLostData));
         assert_eq!(reason(&[("voting_from", "0")], "run", 997), Some(NotVoting::SteppedBack));
         let prepared = [("phase", "prepared"), ("nonce", "abc")];
         assert_eq!(reason(&prepared, "run", 1_030), Some(NotVoting::Prepared));

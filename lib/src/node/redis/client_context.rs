@@ -145,7 +145,7 @@ impl ClientContext {
     }
 
     /// Notes the server that a node's connection leads to. Returns a problem if another node has it already.
-    pub(super) fn claim(&self, node: usize, run_id: &str) -> Option<String> {
+    pub(super) fn register_run_id(&self, node: usize, run_id: &str) -> Option<String> {
         let mut servers = self.servers.lock();
         let other = servers.iter().position(|server| server.run_id.as_deref() == Some(run_id));
         if let Some(other) = other.filter(|other| *other != node) {

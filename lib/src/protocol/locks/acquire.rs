@@ -777,8 +777,9 @@ impl Proposal {
             ..Route::default()
         };
         let end = route.end(now, client.node_timeout());
-        // If the lock is contended, all nodes must have it soon. A release cancels a deferred acquire, and N3 then gets
-        // neither. If the caller has chosen the owner id, N3 may need that release for the value of another request.
+        // If the lock is contended, all nodes must have it soon. A release cancels a deferred acquire, and that
+        // node then gets neither. If the caller has chosen the owner id, the node may need that release for the value of
+        // another request.
         if is_first && !self.is_contended && !goal.shares_owner && end >= now + LONGEST_DELAY * 2 {
             route.first = client.first_nodes(now).filter(|_| nodes <= 64);
             // Nodes that are asked earlier respond earlier, so each attempt begins with another one. But if the lock is

@@ -14,7 +14,7 @@
 //! - **Never initialised**: it has no marker, or `everlock cluster init` did not complete
 //!   ([`NotVoting::Unmarked`], [`NotVoting::Prepared`]).
 //! - **Lost data**: the marker is missing ([`NotVoting::Unmarked`]). Clients guard the node.
-//! - **Restarted**: another run of the server wrote the marker ([`NotVoting::Restarted`]). Clients guard the
+//! - **Restarted**: another run of the server wrote the marker ([`NotVoting::MayHaveLostData`]). Clients guard the
 //!   node. But if the server writes everything to disk before it answers, it votes at once.
 //! - **Clock set back**: its clock is further behind the marker's times than is normal ([`NotVoting::SteppedBack`]).
 //!   Clients guard the node.
@@ -114,12 +114,12 @@ pub struct Marker {
 impl Marker {
     /// Whether the node has fenced `token`, if that was higher than all before it. `time` is the node's clock
     /// before the command. The marker must have been read after the command.
-    pub fn fences(&self, time: WallTime, token: FencingToken) -> bool {
-        self.fences_within(time, token, self.cluster.max_lease)
+    pub fn covers_token(&self, time: WallTime, token: FencingToken) -> bool {
+        self.covers_token_within(time, token, self.cluster.max_lease)
     }
 
-    /// Like [`Marker::fences`], if tokens may be ahead of the node's clock by `lead`.
-    fn fences_within(&self, time: WallTime, token: FencingToken, lead: Duration) -> bool {
+    /// Like [`Marker::covers_token`], if tokens may be ahead of the node's clock by `lead`.
+    fn covers_token_within(&self, time: WallTime, token: FencingToken, lead: Duration) -> bool {
         let number = WallTime::from_micros(token.as_u64());
         self.floor_base < token
             && self.highest_time < number.plus(KEEP_TOKENS)
@@ -175,8 +175,8 @@ pub enum NotVoting {
     Unmarked,
     /// It is prepared, and not activated yet.
     Prepared,
-    /// Another run of the server wrote the marker.
-    Restarted,
+    /// Another run of the server wrote the marker, or the server was promoted or has evicted keys since.
+    MayHaveLostData,
     /// Its clock is further behind the marker's times than is normal: it stepped back, or was wrong before.
     SteppedBack,
     /// It is guarded for this long.
@@ -203,7 +203,7 @@ pub(crate) fn not_voting(
         return Some(NotVoting::Prepared);
     }
     if marker.run_id != run_id {
-        return Some(NotVoting::Restarted);
+        return Some(NotVoting::MayHaveLostData);
     }
     let latest = now.plus(CLOCK_BEHIND);
     if marker.highest_time > latest.plus(HEADROOM)
@@ -357,7 +357,7 @@ impl StoredMarker {
         not_voting(Some(&self.marker), &run.id, now).or_else(|| {
             let recovery = self.recovery.as_ref()?;
             if recovery.is_promoted(run) || self.has_evicted(run) {
-                return Some(NotVoting::Restarted);
+                return Some(NotVoting::MayHaveLostData);
             }
             let left = recovery.wait_left(now);
             (!left.is_zero()).then_some(NotVoting::Guarded(left))
@@ -466,9 +466,9 @@ impl StoredMarker {
         TOKEN_LEAD + Duration::from_millis(ahead.min(0).unsigned_abs().div_ceil(1_000))
     }
 
-    /// Like [`Marker::fences`].
-    pub(crate) fn fences(&self, time: WallTime, token: FencingToken) -> bool {
-        self.marker.fences_within(time, token, self.token_lead())
+    /// Like [`Marker::covers_token`].
+    pub(crate) fn covers_token(&self, time: WallTime, token: FencingToken) -> bool {
+        self.marker.covers_token_within(time, token, self.token_lead())
     }
 
     /// The highest token that can have counted on this node.

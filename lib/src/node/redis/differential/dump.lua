@@ -1,4 +1,4 @@
--- Describes all data of a server, one fact on each line, like `lines` in contents.rs.
+-- Describes all data of a server, one fact on each line, like `lines` in pair.rs.
 -- It leaves out what has expired and what only serves searches, but it checks that these agree with the rest. If they
 -- don't, a line begins with `broken`.
 -- ARGV[1]  the prefix of the node's keys   ARGV[2]  the value of a shared lock

@@ -1,4 +1,4 @@
--- Runs a script with probes (see mutants.rs), and counts the call for each mutant that would have behaved differently,
+-- Runs a script with probes (see mutation.rs), and counts the call for each mutant that would have behaved differently,
 -- in the hash `differing` in database 1.
 
 local differing = {}

@@ -19,12 +19,12 @@ use crate::entropy::roll;
 use crate::environment::Environment;
 use crate::names::Resource;
 use crate::node::Admission;
+use crate::node::redis::check::first_questions;
 use crate::node::redis::codec::Keys;
 use crate::node::redis::connect::Connector;
 use crate::node::redis::connect::connection::{Connection, FirstAnswers};
 use crate::node::redis::connect::login::LoginRenewal;
 use crate::node::redis::dns::DnsDelay;
-use crate::node::redis::inspect;
 use crate::node::redis::look_up::{Dns, Signals, until_moved};
 use crate::observer::Event;
 use crate::protocol::members::clock_monitor::ClockWatch;
@@ -144,9 +144,8 @@ impl NodeTask {
     ) -> Option<Result<Opened, Fault>> {
         let (tls_back_off, is_urgent) = (self.back_off.time(), Notify::new());
         let (delay, time) = (DnsDelay::default(), self.connector.timeout());
-        let questions = last_fault
-            .is_none()
-            .then(|| inspect::first_questions(&self.keys, self.node.client.sign()));
+        let questions =
+            last_fault.is_none().then(|| first_questions(&self.keys, self.node.client.sign()));
         let connecting = async {
             let questions = questions.as_ref().map(|it| (it, &*self.node.environment().clock));
             let attempt = async {

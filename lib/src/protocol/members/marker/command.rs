@@ -158,13 +158,13 @@ fn guard(marker: &mut Option<Marker>, run_id: &str, now: WallTime, loss: DataLos
             present.durable = loss.durable;
             return;
         }
-        (Some(present), Some(NotVoting::Restarted)) if present.durable && loss.durable => {
+        (Some(present), Some(NotVoting::MayHaveLostData)) if present.durable && loss.durable => {
             run_id.clone_into(&mut present.run_id);
             return;
         }
         // Data written after the restart is not lost. The server may have served until the marker's
         // highest time, less the headroom.
-        (Some(present), Some(NotVoting::Restarted)) => {
+        (Some(present), Some(NotVoting::MayHaveLostData)) => {
             let served = present.highest_time.minus(HEADROOM);
             lost_at = loss.started.map_or(now, |started| started.max(served));
             (cluster, clock) = (present.cluster.clone(), present.clock);

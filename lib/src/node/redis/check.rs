@@ -59,7 +59,7 @@ pub(crate) struct Check {
     pub(crate) state: Option<Checked>,
 }
 
-/// The question of one check.
+/// Checks one server, and updates its marker.
 pub(crate) struct Checker {
     pub(crate) connection: Connection,
     pub(crate) context: Arc<ClientContext>,
@@ -158,7 +158,7 @@ impl Checker {
         let Self { connection, context, history, .. } = self;
         // Slots may share a server.
         let is_own = !connection.is_slot && !facts.run_id.is_empty();
-        let twin = is_own.then(|| context.claim(self.node, &facts.run_id)).flatten();
+        let twin = is_own.then(|| context.register_run_id(self.node, &facts.run_id)).flatten();
         let settings = &context.environment.settings;
         let takes_any_policy = connection.allows_eviction || settings.init.is_some();
         if let Some(problem) = twin.or_else(|| unfit(facts, takes_any_policy)) {
