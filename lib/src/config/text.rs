@@ -33,13 +33,9 @@ pub fn read_all(source: impl Read) -> io::Result<Vec<u8>> {
 
 /// The text of a file in UTF-8, or in UTF-16 with a byte order mark, as Windows PowerShell saves it. The mark is removed.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    let text = match bytes {
-        [0xFF, 0xFE, rest @ ..] => String::from_utf16le(rest).ok()?,
-        [0xFE, 0xFF, rest @ ..] => String::from_utf16be(rest).ok()?,
-        [0xEF, 0xBB, 0xBF, rest @ ..] | rest => str::from_utf8(rest).ok()?.to_owned(),
-    };
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
     // UTF-16 without a mark, and UTF-32, would be read as text with NUL between its characters.
-    (!text.contains('\0')).then_some(text)
+    (!is_malformed && !text.contains('\0')).then(|| text.into_owned())
 }
 
 /// The content of a PEM file as UTF-8, without marks and indentation, and with each section on its own lines.
