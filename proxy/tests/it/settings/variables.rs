@@ -12,7 +12,7 @@ use crate::support::{Proxy, run, words};
 const SOURCES: [&str; 6] =
     ["proxy/src", "sdk/typescript/src", "scripts", "deploy", "Dockerfile", "docker-compose.yml"];
 /// Variables that only scripts and tests for development use.
-const OF_DEVELOPMENT: [&str; 15] = [
+const OF_DEVELOPMENT: [&str; 16] = [
     "EVERLOCK_APPLICATION_SEEDS",
     "EVERLOCK_CLUSTER_PORT",
     "EVERLOCK_CONTESTS",
@@ -20,6 +20,7 @@ const OF_DEVELOPMENT: [&str; 15] = [
     "EVERLOCK_IMAGE_PORT",
     "EVERLOCK_IMAGE_TARGET",
     "EVERLOCK_LEASE_SEEDS",
+    "EVERLOCK_LUA_FOLDER",
     "EVERLOCK_MUTATIONS",
     "EVERLOCK_OPERATIONS",
     "EVERLOCK_PAUSE_SEEDS",
