@@ -802,7 +802,7 @@ macro_rules! guard {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         ///
-        /// It is renewed in the background, and released when the guard is dropped. See [Guards](super#guards).
+        /// It is renewed in the background, and released when the guard is dropped. See [Guards](crate::sync#guards).
         #[derive(Debug)]
         #[must_use = "a guard that is dropped releases its lock"]
         pub struct $name(Guard);

@@ -397,8 +397,9 @@ describe('controls and texts', { concurrency: 3 }, () => {
 
   test('a holder after the twentieth can be opened and revoked', { timeout: 3 * SOON }, async (t) => {
     const { proxies: [own] } = await quiet(t);
+    // All numbers have two digits, since the row of `reader-2` would contain `reader-22` at an age of 2 s.
     for (let index = 0; index < 23; index += 1) {
-      await ask(own, '/lock/acquire', { key: 'catalogue', uuid: `id#reader-${index}`, shared: true, lease: 300_000 });
+      await ask(own, '/lock/acquire', { key: 'catalogue', uuid: `id#reader-${String(index).padStart(2, '0')}`, shared: true, lease: 300_000 });
     }
     const { page, wrong, close } = await open({ url: own.admin });
     await page.click('#held button:text-is("Show all")');

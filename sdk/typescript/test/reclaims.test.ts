@@ -38,9 +38,12 @@ test("work that ends within its validity succeeds, although the server has lost 
   const everlock = new Everlock({ endpoint: endpointOf(server), onReleaseFailure: (error) => void failures.push(error) });
   const waits = async (): Promise<boolean> =>
     (await fetch(`${server.url}/readyz?for=holders`)).ok && !(await fetch(`${server.url}/readyz`)).ok;
+  const isConnected = async (): Promise<boolean> => everlock.status({ key: "k" }).then(() => true, () => false);
   const result = await everlock.withLock({ key: "k", lease: 300_000 }, async () => {
     await server.restart();
     await eventually("the node waits", waits);
+    // The addon has its own connection, and may open it later than the proxy.
+    await eventually("the client is connected", isConnected);
     return "done";
   });
   assert.deepEqual([result, failures], ["done", []]);
