@@ -60,8 +60,9 @@ async fn ask(
     history: &ServerHistory,
 ) -> Result<Evidence, Gap> {
     if !old_primary.has_moved {
+        let has_ended = has_ended(history.old_connection()).await;
         let (info, asked_at) = describe(present).await?;
-        return old_primary.of_restart(&Info::new(&info).report(asked_at));
+        return old_primary.of_restart(&Info::new(&info).report(asked_at), has_ended);
     }
     old_primary.gap_of(record).map_or(Ok(()), Err)?;
     let mut old = history.connect_to_old_server(present).await.ok_or(Gap::NoAnswer)?;
@@ -77,6 +78,18 @@ async fn ask(
         clocks = ClockGap::new(time(&mut old).await?, time(present).await?, Some(clocks));
     }
     old_primary.of_failover(&reports.0, &reports.1, clocks)
+}
+
+/// Whether the other side has closed this connection. A relay may keep it instead, and lead it to the new server.
+async fn has_ended(connection: Option<Connection>) -> bool {
+    let Some(mut old) = connection else { return false };
+    match old.send(Pipeline::new().cmd("INFO").arg("server")).await {
+        Err(error) => !error.is_timeout(),
+        Ok(mut answers) => {
+            let info = answers.pop().and_then(|it| text(it).ok());
+            info.is_some_and(|it| Info::new(&it).run_id() != &*old.run_id)
+        }
+    }
 }
 
 /// The server's answer to `INFO`, and when it was asked for.

@@ -94,12 +94,16 @@ impl ServerHistory {
         }
     }
 
+    /// The last connection to the predecessor, also if it has failed.
+    pub(super) fn old_connection(&self) -> Option<Connection> {
+        self.old_server.as_ref()?.connection.lock().clone()
+    }
+
     /// Returns a connection to the predecessor. It opens a new one only within the stale time, since the predecessor's IP
     /// address may soon belong to another server.
     pub(super) async fn connect_to_old_server(&self, present: &Connection) -> Option<Connection> {
         let (access, now) = (self.old_server.as_ref()?, present.clock.now());
-        let open = access.connection.lock().clone();
-        if let Some(open) = open.filter(|it| !it.has_failed()) {
+        if let Some(open) = self.old_connection().filter(|it| !it.has_failed()) {
             return Some(open);
         }
         let stale_time = self.addressing.stale_time(&self.statements);

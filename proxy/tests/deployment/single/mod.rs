@@ -207,10 +207,7 @@ impl Single {
     async fn successor(&self, old: &Server) -> Arc<Server> {
         let elsewhere = || old.successor(Data::default(), |it| it.machine += 1);
         match self.replacement {
-            // A server is not its own replica, so the promoted one has another.
-            Replacement::Replica => old.successor(old.snapshot(), |it| {
-                (it.is_promoted, it.replica) = (true, it.replica + 1);
-            }),
+            Replacement::Replica => old.successor(old.snapshot(), |it| it.is_promoted = true),
             Replacement::EmptyBehindName => {
                 self.notes.count("name moves to an empty server");
                 elsewhere()

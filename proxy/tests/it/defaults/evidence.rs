@@ -191,6 +191,36 @@ async fn a_restart_beside_a_replica_keeps_its_holder_whether_empty_or_from_a_sna
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_balancer_that_leads_from_a_silent_primary_to_its_restarted_replica_gives_no_evidence() {
+    let builder = || RedisServer::builder().config("repl-diskless-sync-delay", "0");
+    let [primary, replica, next] = [(); 3].map(|()| builder().start());
+    // Behind a gateway, each replica has the same address.
+    let follow_from_gateway = async |primary: &RedisServer, replica: &RedisServer| {
+        replica.command(&["CONFIG", "SET", "replica-announce-port", "7000"]);
+        point_at(primary, replica);
+        until_replicated(primary, replica).await;
+    };
+    follow_from_gateway(&primary, &replica).await;
+    let cut = FaultProxy::in_front_of(&primary).await;
+    let balancer = FaultProxy::start(cut.addr()).await;
+    let site = Site::new(vec![balancer.url()], USUAL_LEASE).with_init().initialised().await;
+    let it = Managed::with(primary, replica, site).await;
+
+    it.replica.command(&["SAVE"]);
+    cut.both(Flow::Stall);
+    it.replica.kill();
+    it.replica.restart();
+    follow_from_gateway(&it.replica, &next).await;
+    balancer.move_to(&it.replica);
+    it.assert_long_pause("no-answer").await;
+
+    // The same end of the connection follows the restart of a machine.
+    it.primary.kill();
+    cut.reset_connections();
+    it.assert_kept("restart").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_command_failover_and_a_failback_have_no_pause_also_past_a_frozen_proxy() {
     let it = Managed::start().await;
     let mut frozen = it.site.running_proxy().await;

@@ -37,8 +37,6 @@ pub struct Setup {
     pub policy: &'static str,
     /// Whether it reports a replica.
     pub has_replica: bool,
-    /// The last part of that replica's address.
-    pub replica: usize,
     /// Whether it reports that it was a replica.
     pub is_promoted: bool,
     /// Whether it reports that it syncs each write.
@@ -57,7 +55,6 @@ impl Setup {
             clock,
             policy: "noeviction",
             has_replica: false,
-            replica: 2,
             is_promoted: false,
             is_durable: false,
             flaw: None,
@@ -280,10 +277,7 @@ impl Server {
             ),
             "replication" => {
                 let (former, offset) = if setup.is_promoted { (1, 1) } else { (0, -1) };
-                let replica = &format!(
-                    "slave0:ip=10.0.0.{},port=6379,state=online,offset=0,lag=0\r\n",
-                    setup.replica
-                );
+                let replica = "slave0:ip=10.0.0.2,port=6379,state=online,offset=0,lag=0\r\n";
                 let replica = if setup.has_replica { replica } else { "" };
                 format!(
                     "role:master\r\nconnected_slaves:{}\r\n{replica}master_replid:{run_id}\r\n\

@@ -90,7 +90,17 @@ pub(crate) struct OldPrimary {
 
 impl OldPrimary {
     /// The evidence after restarts in place, if no replica has taken over meanwhile.
-    pub(crate) fn of_restart(&self, present: &ServerReport<'_>) -> Result<Evidence, Gap> {
+    ///
+    /// A machine ends the connections of a process that it no longer has. So unless the connection to the predecessor
+    /// `has_ended`, a load balancer may have led the client to another machine, while the predecessor still runs.
+    pub(crate) fn of_restart(
+        &self,
+        present: &ServerReport<'_>,
+        has_ended: bool,
+    ) -> Result<Evidence, Gap> {
+        if !has_ended {
+            return Err(Gap::NoAnswer);
+        }
         if self.replicas.is_empty() || !self.has_watched {
             return Err(Gap::UnknownReplicas);
         }

@@ -225,7 +225,9 @@ fn a_restart_counts_only_if_each_replica_follows_again() {
         ("another replica", |it| it.new.replication.replicas[0].address = OTHER, missing),
         ("two with one address", |it| it.old_primary.replicas.push(replica(NEW, 98)), missing),
     ];
-    assert_cases(restarted, |it| it.old_primary.of_restart(&it.new), cases);
+    assert_cases(restarted, |it| it.old_primary.of_restart(&it.new, true), cases);
+    let silent: &[Case] = &[("a silent connection", |_| {}, Err(Gap::NoAnswer))];
+    assert_cases(restarted, |it| it.old_primary.of_restart(&it.new, false), silent);
 }
 
 #[test]
