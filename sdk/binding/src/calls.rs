@@ -99,6 +99,7 @@ impl Calls {
     /// |---|---|
     /// | `lock` | It takes the body of `acquire`, and gets a lock that the library renews. Its result is an array of the owner, the token, the attempts, the lease, the permits and the tokens of several keys. |
     /// | `acquire`, `extend`, `release`, `status`, `list`, `revoke` | They do the same as the routes of the HTTP API. |
+    /// | `connect` | It connects, which each other call also does if necessary. |
     /// | `settle` | It waits until the nodes have the releases that run in the background. |
     /// | `close` | It does the same, and the client disconnects after its last call and lock. |
     ///
@@ -128,6 +129,10 @@ impl Calls {
                     "status" => by_key::status(connection, &body).await,
                     "list" => by_key::list(connection, &body).await,
                     "revoke" => by_key::revoke(connection, &body).await,
+                    "connect" => {
+                        connection.redlock(Duration::ZERO).await?;
+                        Ok(Success::empty())
+                    }
                     "settle" => {
                         connection.settle().await;
                         Ok(Success::empty())
@@ -145,7 +150,9 @@ impl Calls {
     /// | `extend` | the new lease |
     /// | `setTimeLimit` | the new time limit |
     /// | `upgrade` | the longest wait |
-    /// | `downgrade`, `release` | none |
+    /// | `downgrade`, `release`, `undo` | none |
+    ///
+    /// `undo` is for a lock under which no work has run. It releases it in the background, with its minimum hold.
     ///
     /// # Panics
     ///
@@ -153,6 +160,13 @@ impl Calls {
     pub fn change(&mut self, number: u32, lock: u32, operation: &str, millis: f64) {
         if operation == "release" {
             return self.release(number, lock, RunOutcome::Ended);
+        }
+        if operation == "undo" {
+            let found = self.locks.remove(&lock);
+            return self.spawn(number, false, move || async move {
+                found.ok_or(Error::Lost)?.undo().await;
+                Ok(Success::empty())
+            });
         }
         let (found, time) = (self.locks.get(&lock).cloned(), duration(millis));
         let found = move || found.ok_or(Error::Lost);
@@ -258,6 +272,13 @@ impl Calls {
     /// Does the same for all locks. Call it before the `Calls` are dropped.
     pub fn disown_all(&mut self) {
         for (_, lock) in self.locks.drain() {
+            self.orders.give(move |_| lock.disown());
+        }
+    }
+
+    /// Does the same for the locks whose lease is at most this long.
+    pub fn disown_leases_up_to(&mut self, longest: Duration) {
+        for (_, lock) in self.locks.extract_if(|_, lock| lock.lease <= longest) {
             self.orders.give(move |_| lock.disown());
         }
     }

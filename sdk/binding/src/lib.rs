@@ -6,7 +6,7 @@
 //! language is busy. A package uses the library in one of two ways:
 //!
 //! - **Numbered calls.** With the feature `calls`, the package begins a call, may cancel it, and collects its result.
-//!   Only numbers and texts pass between the languages. The addon for Node.js works this way.
+//!   Only numbers and texts pass between the languages. The packages for Node.js and Java work this way.
 //! - **Typed calls.** The package calls [`start_thread`], creates a [`Connection`] from [`ClientSettings`], and spawns
 //!   the library's own methods on that thread. Python works this way.
 

@@ -38,6 +38,12 @@ struct Options {
     /// The caller's environment variables that name other locks.
     #[serde(default)]
     variables: HashMap<String, String>,
+    /// Whether the user gives these options to the methods of a builder, so that errors must spell them as calls.
+    #[serde(default)]
+    has_builder: bool,
+    /// Whether the client goes on with the work of one that had connected.
+    #[serde(default)]
+    has_started: bool,
 }
 
 impl Options {
@@ -60,7 +66,11 @@ impl Options {
             password_file: self.password_file,
             ca: read("caFile", self.ca_file)?,
             certificate: read("certFile", self.cert_file)?.zip(read("keyFile", self.key_file)?),
-            spelling: |setting, value| format!("{}: {value:?}", setting.replace("_p", "P")),
+            spelling: if self.has_builder {
+                |setting, value| format!("{}({value:?})", setting.replace("_p", "P"))
+            } else {
+                |setting, value| format!("{}: {value:?}", setting.replace("_p", "P"))
+            },
         };
         settings.check().map_err(|error| error.to_string())?;
         let variable = |name: &str| self.variables.get(name).cloned();
@@ -113,9 +123,9 @@ impl Client {
     ) -> Result<Self, String> {
         let parsed = parse::<Options>(options).map_err(|invalid| invalid.message)?;
         let asked = parsed.has_credentials.then(|| Arc::clone(queue));
-        let settings = parsed.settings()?;
+        let has_started = Arc::new(AtomicBool::new(parsed.has_started));
+        let settings = Arc::new(parsed.settings()?);
         let is_in_memory = settings.urls.is_none();
-        let (settings, has_started) = (Arc::new(settings), Arc::<AtomicBool>::default());
         let (runtime, queue) = (runtime.clone(), Arc::clone(queue));
         let warn = move |line| queue.push(Event::Warning(number, line, SystemClock.now()));
         let new_session = move || {

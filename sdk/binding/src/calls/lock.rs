@@ -25,8 +25,8 @@ impl Uncollected {
     /// Fails if the lock has ended while it waited to be collected.
     pub(super) fn collect(mut self) -> Result<Lock, Self> {
         let Some(guard) = self.guard.take_if(|guard| guard.is_valid()) else { return Err(self) };
-        let (held, guard) = (guard.held(), Arc::new(Mutex::new(Some(guard))));
-        Ok(Lock { held, guard, _session: Arc::clone(&self.session) })
+        let (held, lease, guard) = (guard.held(), guard.lease(), Arc::new(Mutex::new(Some(guard))));
+        Ok(Lock { held, lease, guard, _session: Arc::clone(&self.session) })
     }
 }
 
@@ -45,6 +45,7 @@ impl Drop for Uncollected {
 pub(super) struct Lock {
     /// The last term that the caller has collected.
     pub(super) held: Held,
+    pub(super) lease: Duration,
     /// It is empty after a release, and after a downgrade that has failed.
     guard: Arc<Mutex<Option<Guard>>>,
     _session: Arc<Session>,
@@ -68,6 +69,12 @@ impl Lock {
         let mut guard = self.guard.lock().await;
         let reader = guard.take().ok_or(Error::Lost)?.downgrade().await?;
         Ok(guard.insert(reader).held())
+    }
+
+    pub(super) async fn undo(self) {
+        if let Some(guard) = self.guard.lock().await.take() {
+            guard.undo();
+        }
     }
 
     /// The run of a job gets this outcome.

@@ -25,7 +25,7 @@ final class Acquisition {
     private static final long LONGEST_LEASE = 7 * 24 * 3_600_000;
     private static final long GIVE_UP = -1;
 
-    private final ProxyService client;
+    private final RequestService client;
     private final Transport transport;
     private final JsonObject request;
     private final long wait;
@@ -41,7 +41,7 @@ final class Acquisition {
     private Long uncutLease;
     private Function<Reply, RuntimeException> refusal;
 
-    Acquisition(ProxyService client, JsonObject request, long wait) {
+    Acquisition(RequestService client, JsonObject request, long wait) {
         this.client = client;
         this.transport = client.transport();
         this.request = request;
@@ -205,7 +205,7 @@ final class Acquisition {
         }
         if (reply.is("contended")) {
             if (next == FIRST_REQUEST && asked > 0) {
-                client.holders().warnIfNested(request);
+                client.holders().warnIfNested(request, Thread.currentThread());
             }
             failures = 0;
             next = LONGEST_REQUEST;

@@ -2,20 +2,23 @@ package everlock;
 
 import everlock.internal.Arguments;
 import everlock.internal.Limits;
+import everlock.internal.direct.Settings;
 import everlock.internal.hold.EarlyReleases;
 import everlock.internal.hold.Service;
+import everlock.internal.http.HttpTransport;
 import everlock.internal.http.Releases;
-import everlock.internal.http.Transport;
 import everlock.internal.names.Prefix;
 import everlock.internal.names.PrefixRules;
 import everlock.internal.names.ProcessNote;
 import everlock.internal.threads.Entries;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
-/** Takes distributed locks through everlock's proxy. Create one for each process; all threads may share it. */
+/** Takes distributed locks on Redis, or through everlock's proxy. Create one for each process, for all threads. */
 public final class Everlock implements AutoCloseable {
     /** It has no getter, since Spring's use of that would count as a call of an application's mock. */
     final Hooks hooks;
@@ -121,7 +124,7 @@ public final class Everlock implements AutoCloseable {
 
     /** Only for tests. */
     Releases releases() {
-        return ((ProxyService) service).releases();
+        return ((RequestService) service).releases();
     }
 
     Entries entries() {
@@ -134,6 +137,7 @@ public final class Everlock implements AutoCloseable {
 
     /** The settings of a client. */
     public static final class Builder {
+        private final Settings ofRedis = new Settings();
         private List<String> urls = List.of();
         private String apiKey = "";
         private String prefix;
@@ -145,10 +149,18 @@ public final class Everlock implements AutoCloseable {
         private Builder() {
         }
 
-        /** Proxies or load balancers of one deployment. The client uses one until it fails. */
+        /**
+         * One URL for each independent Redis server, which needs the jar everlock-native. Or the proxies or load
+         * balancers of one deployment, of which the client uses one until it fails.
+         */
         public Builder urls(String... values) {
             Arguments.require(values != null, "urls must not be null");
-            urls = Arrays.stream(values).map(Arguments::url).toList();
+            List<String> all = Arrays.stream(values)
+                    .flatMap(url -> Settings.isRedisUrl(url) ? Settings.split(url) : Stream.of(Arguments.url(url)))
+                    .toList();
+            Arguments.require(all.stream().map(Settings::isRedisUrl).distinct().count() < 2,
+                    "urls has URLs of Redis and other ones: give either those of Redis, or those of proxies");
+            urls = all;
             return this;
         }
 
@@ -196,23 +208,93 @@ public final class Everlock implements AutoCloseable {
             return this;
         }
 
-        /** Your own certificates for https. */
+        /** Your own certificates for https. For Redis, use {@link #caFile} and {@link #clientCertificate}. */
         public Builder sslContext(SSLContext value) {
             sslContext = value;
             return this;
         }
 
         /**
-         * Creates the client. This sends no request.
+         * The identity of the API key whose locks this client shares. The default is "anonymous", as on a proxy without
+         * keys. This and the following settings are only for Redis URLs, and null stands for their default.
+         */
+        public Builder identity(String value) {
+            ofRedis.set("identity", value);
+            return this;
+        }
+
+        /** The start of all keys in Redis. The default is "Evermind". With "", a key is the name of its lock. */
+        public Builder globalPrefix(String value) {
+            Arguments.require(!":none".equals(value),
+                    "globalPrefix must be \"\" for keys without a prefix: only the command takes \":none\"");
+            ofRedis.set("globalPrefix", value);
+            return this;
+        }
+
+        /** The time within which each server must answer. The default is 300 ms. */
+        public Builder nodeTimeout(Duration time) {
+            ofRedis.set("nodeTimeoutMs", time == null ? null : Arguments.millis("nodeTimeout", time, 0));
+            return this;
+        }
+
+        /** A file with the password of the servers. It is read again for each new connection. */
+        public Builder passwordFile(Path file) {
+            ofRedis.set("passwordFile", file);
+            return this;
+        }
+
+        /**
+         * For tokens that expire. The provider is called for each new connection and every five seconds, so it should
+         * keep a token until that is about to expire. It is not used for a URL with a password.
+         */
+        public Builder credentials(RedisCredentials.Provider provider) {
+            ofRedis.setCredentials(provider);
+            return this;
+        }
+
+        /** A PEM file with the certificate authorities for rediss://. By default, those of the system count. */
+        public Builder caFile(Path file) {
+            ofRedis.set("caFile", file);
+            return this;
+        }
+
+        /** The PEM files with the client's certificate for rediss://, and with its key. */
+        public Builder clientCertificate(Path certificate, Path key) {
+            Arguments.require((certificate == null) == (key == null), "a client certificate needs both of its files");
+            ofRedis.set("certFile", certificate);
+            ofRedis.set("keyFile", key);
+            return this;
+        }
+
+        /**
+         * The native library as a file, in place of the one in the jar everlock-native. The default is the system
+         * property {@code everlock.native-library}. Only the first client with a Redis URL loads the library.
+         */
+        public Builder nativeLibrary(Path file) {
+            ofRedis.setLibrary(file);
+            return this;
+        }
+
+        /**
+         * Creates the client. This waits for no server. With Redis URLs, the client connects in the background.
          *
+         * @throws IllegalStateException if the native library is needed, and can't be loaded
          * @throws IllegalArgumentException if the variable {@code EVERLOCK_PREFIX} is set, and {@link #prefix} is not.
          *     The client does not follow the variable, and an empty prefix confirms that you want none
          */
         public Everlock build() {
-            Arguments.require(!urls.isEmpty(), "urls is empty: give the URL of a proxy, such as http://127.0.0.1:8080");
+            Arguments.require(!urls.isEmpty(), "urls is empty: " + Arguments.GIVE_URL);
             Prefix chosen = Prefix.of(prefix);
-            var service = new ProxyService(new Transport(urls, apiKey, sslContext));
-            return new Everlock(service, chosen, processNote, lease, onEvent);
+            return new Everlock(service(), chosen, processNote, lease, onEvent);
+        }
+
+        private Service service() {
+            if (!Settings.isRedisUrl(urls.getFirst())) {
+                ofRedis.requireNone();
+                return new RequestService(new HttpTransport(urls, apiKey, sslContext));
+            }
+            Arguments.require(sslContext == null, "sslContext is only for proxies: use caFile and clientCertificate");
+            return new DirectService(ofRedis.link(urls, apiKey));
         }
     }
 }

@@ -1,6 +1,7 @@
 package everlock;
 
 import everlock.internal.spring.BootProperties;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -10,9 +11,9 @@ import org.springframework.context.annotation.Import;
 import org.springframework.core.env.Environment;
 
 /**
- * Gives a Spring Boot application an {@link Everlock} bean from the properties {@code everlock.urls},
- * {@code everlock.api-key}, {@code everlock.prefix} and {@code everlock.lease}. It reads none of them if the
- * application has such a bean, or lacks {@code everlock.urls}.
+ * Gives a Spring Boot application an {@link Everlock} bean from the properties under {@code everlock}, and from any
+ * {@link RedisCredentials.Provider} bean. It reads none of them if the application has an {@code Everlock} bean, or
+ * lacks {@code everlock.urls}.
  *
  * <p>Each {@code Everlock} bean gets the {@link LockHook} beans, and records meters if there is a Micrometer registry.
  */
@@ -27,8 +28,8 @@ public final class EverlockAutoConfiguration {
     @Bean
     @Conditional(BootProperties.HasUrls.class)
     @ConditionalOnMissingBean
-    Everlock autoConfiguredEverlock(Environment environment) {
-        return new BootProperties(environment).client();
+    Everlock autoConfiguredEverlock(Environment environment, ObjectProvider<RedisCredentials.Provider> credentials) {
+        return new BootProperties(environment).client(credentials::getIfAvailable);
     }
 
     @Bean

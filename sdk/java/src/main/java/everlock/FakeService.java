@@ -305,7 +305,7 @@ final class FakeService implements Service {
                 throw contended(request, others);
             }
             hasStoodBy = true;
-            holders.warnIfNested(request.fields());
+            holders.warnIfNested(request.fields(), Thread.currentThread());
             FakeService.this.wait();
             return List.of();
         }
@@ -324,7 +324,7 @@ final class FakeService implements Service {
             if (firstEnd <= reached || hasLimit && !others.isEmpty() && others.stream().allMatch(Grant::isOver)) {
                 return advance(firstEnd - now);
             }
-            holders.warnIfNested(request.fields());
+            holders.warnIfNested(request.fields(), Thread.currentThread());
             FakeService.this.wait(Math.min(firstEnd, deadline) - reached);
             return List.of();
         }

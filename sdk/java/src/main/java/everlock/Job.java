@@ -32,7 +32,7 @@ final class Job implements JobHolding {
     /** How long an extension waits for the nodes before it goes on in the background. */
     private static final long EXTEND_WITHIN = 5_000;
 
-    private final ProxyService client;
+    private final RequestService client;
     private final JsonObject request;
     /** The first grant. With its receipt, the nodes count each minimum from {@link #began}, also after a restart. */
     private final JsonObject grant;
@@ -57,7 +57,7 @@ final class Job implements JobHolding {
     private RunEnd runEnd = RunEnd.UNKNOWN;
     private boolean isOver;
 
-    Job(ProxyService client, JsonObject request, Reply grant, Moment began) {
+    Job(RequestService client, JsonObject request, Reply grant, Moment began) {
         this.client = client;
         this.request = request;
         this.grant = grant.body();
@@ -69,7 +69,7 @@ final class Job implements JobHolding {
         keptUntil = began;
         renewalLimit.follow(grant);
         client.runningJobs().add(this);
-        client.transport().connections().keepFor(this);
+        client.transport().keepFor(this);
         renewAfter(lease / 5);
     }
 
@@ -145,7 +145,7 @@ final class Job implements JobHolding {
 
     private void leaveClient() {
         client.runningJobs().remove(this);
-        client.transport().connections().forget(this);
+        client.transport().forget(this);
     }
 
     /** The time for which the lock may still exist if no further request succeeds. */

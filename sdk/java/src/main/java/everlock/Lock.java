@@ -65,7 +65,7 @@ public final class Lock {
 
     /**
      * How long the lock outlives a holder that dies. The default is {@linkplain Everlock.Builder#lease that of the
-     * client}. Without one, the proxy chooses it: 30 s on one primary, 60 s under Sentinel, and otherwise 10 s, within
+     * client}. Without one, it suits the set-up: 30 s on one primary, 60 s under Sentinel, and otherwise 10 s, within
      * the limits of the servers.
      */
     public Lock lease(Duration time) {
@@ -170,11 +170,12 @@ public final class Lock {
 
     /** Waits for the lock, and returns what {@code keep} makes of it. */
     <T> T hold(long wait, Function<Holding, T> keep) throws InterruptedException {
-        return Stopwatch.hold(this, () -> client.service().acquire(request(), wait, times), keep);
+        return Stopwatch.hold(this, () -> client.service().acquire(requestToHold(), wait, times), keep);
     }
 
     <T> T holdUninterruptibly(long wait, Function<Holding, T> keep) {
-        return Stopwatch.hold(this, () -> client.service().acquireUninterruptibly(request(), wait, times), keep);
+        return Stopwatch.hold(this, () -> client.service().acquireUninterruptibly(requestToHold(), wait, times),
+                keep);
     }
 
     /** Follows a release by the application. Permits guard no data, and a minimum hold outlasts the release. */
@@ -206,6 +207,17 @@ public final class Lock {
     JsonObject request() {
         JsonObject request = fields.deepCopy();
         request.addProperty("uuid", UUID.randomUUID() + (note.isEmpty() ? "" : "#" + note));
+        return request;
+    }
+
+    private JsonObject requestToHold() {
+        if (!client.service().makesOwners()) {
+            return request();
+        }
+        JsonObject request = fields.deepCopy();
+        if (!note.isEmpty()) {
+            request.addProperty("note", note);
+        }
         return request;
     }
 

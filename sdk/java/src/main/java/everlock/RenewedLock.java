@@ -35,7 +35,7 @@ final class RenewedLock implements Holding {
     /** The time between two renewals that a caller waits for. */
     private static final long MIN_PAUSE = 20;
 
-    private final ProxyService client;
+    private final RequestService client;
     private final JsonObject request;
     private final JsonObject grant;
     private final HoldTimes times;
@@ -69,7 +69,7 @@ final class RenewedLock implements Holding {
     private record Renewal(int proxy, Moment sent, TimeLimit.Plan plan) {
     }
 
-    private RenewedLock(ProxyService client, JsonObject request, JsonObject grant, HoldTimes times) {
+    private RenewedLock(RequestService client, JsonObject request, JsonObject grant, HoldTimes times) {
         this.client = client;
         this.request = request;
         this.grant = grant;
@@ -80,11 +80,11 @@ final class RenewedLock implements Holding {
         this.times = times;
     }
 
-    static RenewedLock begin(ProxyService client, JsonObject request, Reply grant, HoldTimes times,
+    static RenewedLock begin(RequestService client, JsonObject request, Reply grant, HoldTimes times,
             long closingsBefore) {
         var held = new RenewedLock(client, request, grant.body(), times);
         client.holders().add(held, request);
-        client.transport().connections().keepFor(held);
+        client.transport().keepFor(held);
         client.heldLocks().add(held, request, closingsBefore);
         held.lost.thenRun(held::leaveClient);
         synchronized (held.state) {
@@ -224,7 +224,7 @@ final class RenewedLock implements Holding {
         }
         client.holders().remove(this);
         client.heldLocks().remove(this);
-        client.transport().connections().forget(this);
+        client.transport().forget(this);
     }
 
     /** Ends the renewals. Returns false if that has been done before. */

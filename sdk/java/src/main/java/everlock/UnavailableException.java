@@ -1,6 +1,6 @@
 package everlock;
 
-/** No proxy could serve the request. A later one may succeed. */
+/** No proxy, or no quorum of the Redis servers, could serve the request. A later one may succeed. */
 public final class UnavailableException extends EverlockException {
     private static final long serialVersionUID = 1L;
 

@@ -14,7 +14,7 @@ import com.google.gson.JsonObject;
 import com.sun.net.httpserver.HttpServer;
 import everlock.internal.Json;
 import everlock.internal.Moment;
-import everlock.internal.http.Transport;
+import everlock.internal.http.HttpTransport;
 import java.net.InetSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -150,7 +150,7 @@ class ClientTest {
                     return assertThrows(UnavailableException.class, locks.mutex("a")::acquire);
                 }
             });
-            var stalling = new Transport(List.of(url + "stalls"), "", null);
+            var stalling = new HttpTransport(List.of(url + "stalls"), "", null);
             assertTrue(stalling.post("release", new JsonObject(), 1_000).isUnknown());
         } finally {
             server.stop(0);

@@ -110,7 +110,7 @@ final class DeployedApplication {
     /** A release that has failed is repeated in the background. */
     static void repeatedRelease() {
         connect();
-        var backlog = new Backlog(((ProxyService) locks.service()).transport());
+        var backlog = new Backlog(((RequestService) locks.service()).transport());
         locks.close();
         backlog.add(Json.parse("{\"key\":\"" + NAME + "\",\"uuid\":\"gone\"}"), HOUR.toMillis());
     }

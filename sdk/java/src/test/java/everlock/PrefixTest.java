@@ -99,7 +99,7 @@ class PrefixTest {
                     environment.getPropertySources().remove("systemEnvironment");
                 }
                 ConfigurationPropertySources.attach(environment);
-                print(() -> "boot " + new BootProperties(environment).client().mutex("a").key());
+                print(() -> "boot " + new BootProperties(environment).client(() -> null).mutex("a").key());
             }
         }
     }

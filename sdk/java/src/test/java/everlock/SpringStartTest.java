@@ -235,7 +235,7 @@ class SpringStartTest {
         var environment = new StandardEnvironment();
         environment.getPropertySources().addFirst(new MapPropertySource("test",
                 Map.of("everlock.urls", "http://127.0.0.1:1", "everlock.prefix", prefix)));
-        return new BootProperties(environment).client();
+        return new BootProperties(environment).client(() -> null);
     }
 
     private void start(String properties) {

@@ -140,7 +140,7 @@ class TimeLimitTest {
             Held plain = lock.acquire();
             Held bounded = client.mutex("bounded").lease(ofHours(1)).maxHold(ofHours(1)).acquire();
             Held kept = client.mutex("kept").lease(ofHours(1)).minHold(ofHours(1)).acquire();
-            if (client.service() instanceof ProxyService) {
+            if (client.service() instanceof RequestService) {
                 own.kill();
             }
             for (Duration time : new Duration[] {Duration.ZERO, ofSeconds(-1), ofMillis(9), null}) {

@@ -19,6 +19,8 @@ import java.util.regex.Pattern;
 public final class Arguments {
     /** No limit, in milliseconds. Sums of it don't overflow as nanoseconds. */
     public static final long FOREVER = Duration.ofDays(36_500).toMillis();
+    public static final String GIVE_URL = "give the URL of Redis, such as redis://127.0.0.1:6379?init=30s, or that of "
+            + "a proxy, such as http://127.0.0.1:8080";
     private static final Pattern TIME = Pattern.compile("([+-]?\\d+)(ns|us|ms|s|m|h|d|)");
     private static final Map<String, ChronoUnit> UNITS = Map.of("ns", ChronoUnit.NANOS, "us", ChronoUnit.MICROS,
             "ms", ChronoUnit.MILLIS, "", ChronoUnit.MILLIS, "s", ChronoUnit.SECONDS, "m", ChronoUnit.MINUTES,
@@ -77,7 +79,8 @@ public final class Arguments {
 
     public static String url(String value) {
         String text = String.valueOf(value).strip().replaceAll("/+$", "");
-        String message = "urls takes http or https URLs of proxies, each without user, query, and _ in its host";
+        String message = "urls takes URLs of Redis, such as redis://127.0.0.1:6379?init=30s, or http or https URLs of "
+                + "proxies, each without user, query, and _ in its host";
         try {
             URI uri = new URI(text);
             require(text.matches("(?i)https?://[^@?#,]+") && uri.getHost() != null && uri.getPort() < 65_536, message);

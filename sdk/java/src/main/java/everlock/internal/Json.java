@@ -50,7 +50,7 @@ public final class Json {
     /** The note of a request. The rest of its uuid is a secret. */
     public static String note(JsonObject request) {
         String[] uuid = text(request, "uuid").split("#", 2);
-        return uuid.length > 1 ? uuid[1] : "";
+        return uuid.length > 1 ? uuid[1] : text(request, "note");
     }
 
     public static Set<String> names(JsonObject request) {

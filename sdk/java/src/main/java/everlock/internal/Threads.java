@@ -59,7 +59,7 @@ public final class Threads {
         TIMER.setKeepAliveTime(idle, MILLISECONDS);
     }
 
-    private static ThreadFactory named(String name) {
+    public static ThreadFactory named(String name) {
         return task -> {
             Thread thread = Thread.ofPlatform().name("everlock-" + name).daemon().inheritInheritableThreadLocals(false)
                     .unstarted(task);

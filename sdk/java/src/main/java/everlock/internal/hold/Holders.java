@@ -24,12 +24,12 @@ public final class Holders {
     }
 
     /** Warns once for each outer lock. */
-    public void warnIfNested(JsonObject request) {
+    public void warnIfNested(JsonObject request, Thread waiter) {
         Set<String> names = Json.names(request);
         JsonObject outer = null;
         for (var it : holders.entrySet()) {
             Holder holder = it.getValue();
-            if (holder.thread == Thread.currentThread() && !Collections.disjoint(Json.names(holder.request), names)) {
+            if (holder.thread == waiter && !Collections.disjoint(Json.names(holder.request), names)) {
                 holders.remove(it.getKey());
                 outer = holder.request;
             }

@@ -17,6 +17,11 @@ public interface Service {
 
     LockStatus status(String name) throws InterruptedException;
 
+    /** Whether the request of {@link #acquire} has a note in place of a uuid. */
+    default boolean makesOwners() {
+        return false;
+    }
+
     /** The clock for the durations of events, in nanoseconds. */
     default long nanos() {
         return System.nanoTime();

@@ -16,7 +16,7 @@ import javax.net.ssl.SSLContext;
  * <p>An open client always has one. A closed client has one only while locks or requests need it, and for a moment
  * afterwards. A pool ends only when it has no request. This class calls no lock, so a lock may call it at any time.
  */
-public final class Connections {
+final class Connections {
     /** A proxy that is only slow must not get new connections for each lock. */
     private static final long REPLACE_EVERY = 10_000;
     /** A closed client that is still in use must not get a new pool for each request. */
@@ -59,12 +59,12 @@ public final class Connections {
     }
 
     /** Keeps the pool between the renewals of this lock. */
-    public synchronized void keepFor(Object lock) {
+    synchronized void keepFor(Object lock) {
         locks.add(lock);
     }
 
     /** Further calls for the same lock do nothing. */
-    public synchronized void forget(Object lock) {
+    synchronized void forget(Object lock) {
         if (locks.remove(lock)) {
             linger();
         }
@@ -80,7 +80,7 @@ public final class Connections {
         }
     }
 
-    public synchronized void close() {
+    synchronized void close() {
         isClosed = true;
         endIfUnused();
     }

@@ -1,12 +1,17 @@
 package everlock.internal.spring;
 
 import everlock.Everlock;
+import everlock.RedisCredentials;
 import everlock.internal.Arguments;
 import everlock.internal.Warnings;
+import everlock.internal.direct.Settings;
 import everlock.internal.names.PrefixRules;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.springframework.boot.context.properties.bind.BindException;
 import org.springframework.boot.context.properties.bind.Binder;
@@ -31,6 +36,8 @@ public final class BootProperties {
     private static final ConfigurationPropertyName API_KEY = ROOT.append("api-key");
     private static final ConfigurationPropertyName PREFIX = ROOT.append("prefix");
     private static final ConfigurationPropertyName LEASE = ROOT.append("lease");
+    private static final List<String> OF_REDIS = List.of("identity", "global-prefix", "node-timeout", "password-file",
+            "ca-file", "cert-file", "key-file", "native-library");
 
     private final Environment environment;
 
@@ -38,20 +45,52 @@ public final class BootProperties {
         this.environment = environment;
     }
 
-    public Everlock client() {
+    /** The provider of credentials may be null. */
+    public Everlock client(Supplier<RedisCredentials.Provider> credentials) {
         refuseUnknownNames();
         Everlock.Builder builder = Everlock.builder();
-        apply(URLS, listed -> {
-            // A comma at the end leaves an empty item.
-            String[] urls = Stream.of(listed).filter(url -> !url.isBlank()).toArray(String[]::new);
-            Arguments.require(urls.length > 0, "it is empty. Give the URL of a proxy, such as http://127.0.0.1:8080. "
-                    + "If the application uses no lock, remove the property");
-            builder.urls(urls);
-        }, String[].class, new String[0]);
+        boolean isDirect = read(URLS, listed -> setUrls(builder, listed), String[].class, new String[0]);
         apply(API_KEY, builder::apiKey, String.class, null);
         apply(PREFIX, text -> setPrefix(builder, text), String.class, null);
         apply(LEASE, text -> setLease(builder, text), String.class, "");
+        // The command and the proxy read variables with the same names, which may be set beside a client of a proxy.
+        if (isDirect) {
+            setThoseOfRedis(builder.credentials(credentials.get()));
+        }
         return builder.build();
+    }
+
+    /** Returns whether they are URLs of Redis. */
+    private static boolean setUrls(Everlock.Builder builder, String[] listed) {
+        // A comma at the end leaves an empty item.
+        String[] urls = Stream.of(listed).filter(url -> !url.isBlank()).toArray(String[]::new);
+        Arguments.require(urls.length > 0,
+                "it is empty: " + Arguments.GIVE_URL + ". If the application uses no lock, remove the property");
+        boolean isDirect = Settings.isRedisUrl(urls[0]);
+        // Spring Boot also splits at the commas in a password, and between the hosts of one URL.
+        builder.urls(isDirect ? new String[] {String.join(",", listed)} : urls);
+        return isDirect;
+    }
+
+    private void setThoseOfRedis(Everlock.Builder builder) {
+        builder.identity(optional("identity", text -> text))
+                .nodeTimeout(optional("node-timeout", BootProperties::time))
+                .passwordFile(optional("password-file", Path::of))
+                .caFile(optional("ca-file", Path::of))
+                .clientCertificate(optional("cert-file", Path::of), optional("key-file", Path::of))
+                .nativeLibrary(optional("native-library", Path::of));
+        // An empty value may come from a template, and must not change all keys.
+        builder.globalPrefix(optional("global-prefix", text -> text.equals(":none") ? "" : text));
+    }
+
+    /** Returns null if the property is missing or blank. */
+    private <T> T optional(String name, Function<String, T> parse) {
+        return read(ROOT.append(name), text -> text.isBlank() ? null : parse.apply(text), String.class, "");
+    }
+
+    private static Duration time(String text) {
+        return Arguments.time(text).orElseThrow(() -> new IllegalArgumentException(
+                "it gives no time. Write a whole number with the unit ms, s or m, such as 30s"));
     }
 
     /** Spring Boot follows EVERLOCK_PREFIX, unless the application has changed how it reads variables. */
@@ -72,8 +111,7 @@ public final class BootProperties {
         if (text.isBlank()) {
             return;
         }
-        Duration lease = Arguments.time(text).orElseThrow(() -> new IllegalArgumentException(
-                "it gives no time. Write a whole number with the unit ms, s or m, such as 30s"));
+        Duration lease = time(text);
         builder.lease(lease);
         if (Arguments.lacksUnit(text) && lease.toSeconds() == 0) {
             Warnings.log("the property %s has no unit, so it means %s ms. If you mean seconds, write %2$ss"
@@ -82,13 +120,20 @@ public final class BootProperties {
     }
 
     private <T> void apply(ConfigurationPropertyName name, Consumer<T> setting, Class<T> type, T byDefault) {
+        read(name, value -> {
+            setting.accept(value);
+            return null;
+        }, type, byDefault);
+    }
+
+    private <T, R> R read(ConfigurationPropertyName name, Function<T, R> use, Class<T> type, T byDefault) {
         try {
             T value = Binder.get(environment).bind(name.toString(), type).orElse(byDefault);
             // Spring Boot leaves a placeholder as it is if its property is missing.
             Stream<?> texts = value instanceof String[] all ? Stream.of(all) : Stream.ofNullable(value);
             Arguments.require(texts.noneMatch(text -> String.valueOf(text).contains("${")),
                     "it has a placeholder without a value. Set the property or variable that this names");
-            setting.accept(value);
+            return use.apply(value);
         } catch (BindException e) {
             throw wrong(name, "Spring Boot can't read it. Give it plain text, and number a list from 0 without gaps");
         } catch (IllegalArgumentException e) {
@@ -103,14 +148,17 @@ public final class BootProperties {
                     && !(source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource)) {
                 names.stream().filter(name -> ROOT.isAncestorOf(name) && !isKnown(name)).findAny().ifPresent(name -> {
                     throw wrong(name, "everlock has no such property. Use " + URLS + ", " + API_KEY + ", " + PREFIX
-                            + " or " + LEASE + ". For other settings, declare an Everlock bean");
+                            + " or " + LEASE + ", and with Redis URLs also " + String.join(", ", OF_REDIS)
+                            + ". For other settings, declare an Everlock bean");
                 });
             }
         }
     }
 
     private static boolean isKnown(ConfigurationPropertyName name) {
-        return List.of(URLS, API_KEY, PREFIX, LEASE).contains(name) || URLS.isParentOf(name) && name.isNumericIndex(2);
+        return List.of(URLS, API_KEY, PREFIX, LEASE).contains(name)
+                || OF_REDIS.stream().map(ROOT::append).anyMatch(name::equals)
+                || URLS.isParentOf(name) && name.isNumericIndex(2);
     }
 
     private static IllegalArgumentException wrong(ConfigurationPropertyName name, String causeAndRemedy) {

@@ -9,12 +9,12 @@ import everlock.internal.http.Releases;
 import everlock.internal.http.Reply;
 import java.util.concurrent.atomic.AtomicBoolean;
 
-/** Sends the requests of {@link ManualLocks} to the proxies. */
-final class ProxyManualCalls implements ManualCalls {
-    private final ProxyService client;
+/** Sends the requests of {@link ManualLocks}. */
+final class ManualRequests implements ManualCalls {
+    private final RequestService client;
     private final AtomicBoolean hasWarned = new AtomicBoolean();
 
-    ProxyManualCalls(ProxyService client) {
+    ManualRequests(RequestService client) {
         this.client = client;
     }
 

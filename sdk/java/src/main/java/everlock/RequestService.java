@@ -16,16 +16,16 @@ import everlock.internal.http.Transport;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** Gets locks from the proxies, and has the state that all locks of one client share. */
-final class ProxyService implements Service {
+/** Gets locks with the requests of the HTTP API, and has the state that all locks of one client share. */
+final class RequestService implements Service {
     private final Transport transport;
     private final Releases releases;
     private final Holders holders = new Holders();
     private final HeldLocks heldLocks = new HeldLocks();
-    private final ManualCalls manual = new ProxyManualCalls(this);
+    private final ManualCalls manual = new ManualRequests(this);
     private final Set<Job> runningJobs = ConcurrentHashMap.newKeySet();
 
-    ProxyService(Transport transport) {
+    RequestService(Transport transport) {
         this.transport = transport;
         this.releases = new Releases(transport);
     }
@@ -100,7 +100,7 @@ final class ProxyService implements Service {
 
     @Override
     public void closeConnections() {
-        transport.connections().close();
+        transport.close();
     }
 
     Transport transport() {

@@ -1,0 +1,106 @@
+package everlock.internal.direct;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonParser;
+import everlock.RedisCredentials;
+import everlock.internal.Moment;
+import everlock.internal.Threads;
+import everlock.internal.Warnings;
+import java.lang.foreign.Arena;
+import java.lang.foreign.MemorySegment;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.function.BooleanSupplier;
+
+/**
+ * The daemon thread that hands out the events of one port, until that ends.
+ *
+ * <p>It runs no code of the application, not even a logger. If it blocked, the library would take the JVM for hung, and
+ * stop its renewals.
+ */
+final class Collector implements Runnable {
+    private static final int TICK_MILLIS = 500;
+    /** A call is slow after one to one and a half seconds. */
+    private static final int SLOW_TICKS = 3;
+    /** A closed client that is still in use must not get new connections for each call. */
+    private static final int LINGER_TICKS = 4;
+
+    private final Port port;
+    private final RedisCredentials.Provider credentials;
+    private final BooleanSupplier isClosed;
+    private MemorySegment buffer = Arena.ofAuto().allocate(1 << 14);
+    private int lastNumber;
+    private int quietTicks;
+
+    Collector(Port port, RedisCredentials.Provider credentials, BooleanSupplier isClosed) {
+        this.port = port;
+        this.credentials = credentials;
+        this.isClosed = isClosed;
+    }
+
+    @Override
+    public void run() {
+        try {
+            long tickedAt = System.nanoTime();
+            for (long state; (state = Library.await(port.id, TICK_MILLIS)) >= 0;) {
+                if (state > 0 && !collect()) {
+                    return;
+                }
+                if (System.nanoTime() - tickedAt >= TICK_MILLIS * 1_000_000L) {
+                    tickedAt = System.nanoTime();
+                    tick();
+                }
+            }
+        } finally {
+            port.fail();
+        }
+    }
+
+    /** Returns false if the port has ended. */
+    private boolean collect() {
+        // The library computes each validity later than this.
+        Moment now = Moment.now();
+        long length = Library.collect(port.id, buffer);
+        if (length > buffer.byteSize()) {
+            buffer = Arena.ofAuto().allocate(2 * length);
+            length = Library.collect(port.id, buffer);
+        }
+        if (length < 0) {
+            return false;
+        }
+        List<String> warnings = new ArrayList<>();
+        for (JsonElement event : JsonParser.parseString(Library.text(buffer, length)).getAsJsonArray()) {
+            handOut(event.getAsJsonArray(), now, warnings);
+        }
+        if (!warnings.isEmpty()) {
+            Threads.forAction(() -> warnings.forEach(Warnings::log)).start();
+        }
+        return true;
+    }
+
+    private void handOut(JsonArray event, Moment now, List<String> warnings) {
+        int number = event.get(1).getAsInt();
+        JsonElement value = event.get(2);
+        switch (event.get(0).getAsString()) {
+            case "done" -> port.end(number, new Call.Result(true, value, now));
+            case "failed" -> port.end(number, new Call.Result(false, value, now));
+            case "lost" -> port.lose(number, value.isJsonNull() ? Call.ABANDONED : value.getAsString());
+            case "warning" -> warnings.add(value.getAsJsonArray().get(0).getAsString());
+            default -> {
+                int question = value.getAsJsonArray().get(0).getAsInt();
+                String server = value.getAsJsonArray().get(1).getAsString();
+                Threads.forAction(() -> port.answer(question, server, credentials)).start();
+            }
+        }
+    }
+
+    private void tick() {
+        port.tick(SLOW_TICKS);
+        quietTicks = port.lastNumber() == lastNumber ? quietTicks + 1 : 0;
+        lastNumber = port.lastNumber();
+        if (quietTicks >= LINGER_TICKS && isClosed.getAsBoolean()) {
+            port.endIfUnused();
+        }
+    }
+}
