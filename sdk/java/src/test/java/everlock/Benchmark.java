@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import everlock.internal.Moment;
 import java.lang.management.ManagementFactory;
+import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -41,15 +42,18 @@ class Benchmark {
     private static final long WARM_UP_MILLIS = 25_000;
     /** Each name has this text, so the keys that are left can be found. */
     private static final String MARK = "bench-";
-    private static final List<Load> LOADS = List.of(
-            new Load("1 thread", 1, 1, 10),
-            new Load("64 threads", 64, 64, 10),
-            new Load("16 threads want one name", 16, 1, 10),
-            new Load("64 threads, names of 500 bytes", 64, 64, 500));
     /** New threads would take longer to start than a turn lasts. */
-    private static final ExecutorService THREADS = Executors.newCachedThreadPool();
+    private static final ExecutorService PLATFORM =
+            Executors.newCachedThreadPool(Thread.ofPlatform().daemon().factory());
+    private static final ExecutorService VIRTUAL = Executors.newVirtualThreadPerTaskExecutor();
+    private static final List<Load> LOADS = List.of(
+            new Load("1 thread", PLATFORM, 1, 1, 10),
+            new Load("64 threads", PLATFORM, 64, 64, 10),
+            new Load("64 virtual threads", VIRTUAL, 64, 64, 10),
+            new Load("16 threads want one name", PLATFORM, 16, 1, 10),
+            new Load("64 threads, names of 500 bytes", PLATFORM, 64, 64, 500));
 
-    private record Load(String title, int threads, int names, int nameBytes) {
+    private record Load(String title, ExecutorService executor, int threads, int names, int nameBytes) {
     }
 
     /** Takes a lock, runs the work, and releases the lock. */
@@ -79,12 +83,52 @@ class Benchmark {
         }
     }
 
-    /** Redisson has its default settings, and uses the proxy's server. */
+    /** The heap is read after a collection. With a heap of a fixed size, the resident memory shows the native part. */
     @Test
-    void besideRedisson() throws Exception {
-        try (var servers = new Servers(1); var spring = new AnnotationConfigApplicationContext()) {
+    @Order(2)
+    void aMillionLocks() throws Exception {
+        try (var servers = new Servers(1); Everlock locks = direct(servers)) {
+            var numbers = new AtomicInteger();
+            for (int round = 0; round < 6; round++) {
+                Servers.together(50, () -> {
+                    for (int i = 0; i < 4_000; i++) {
+                        locks.mutex("name" + numbers.incrementAndGet()).acquire().close();
+                    }
+                    return null;
+                });
+                System.gc();
+                System.out.printf("after %d locks: %d KiB of heap, and %s KiB resident%n", numbers.get(),
+                        ManagementFactory.getMemoryMXBean().getHeapMemoryUsage().getUsed() / 1_024,
+                        Servers.run("ps", "-o", "rss=", "-p", ProcessHandle.current().pid()));
+            }
+        }
+    }
+
+    @Test
+    void directlyBesideRedisson() throws Exception {
+        try (var one = new Servers(1); var three = new Servers(3); Everlock quorum = direct(three)) {
+            besideRedisson(one, direct(one), new Side("`getLock`, three servers", reentrant(quorum::getLock)));
+        }
+    }
+
+    @Test
+    void throughAProxyBesideRedisson() throws Exception {
+        try (var servers = new Servers(1)) {
             var proxy = servers.proxy();
-            Everlock locks = proxy.client();
+            Everlock locks = Everlock.builder().urls(proxy.url()).build();
+            besideRedisson(servers, locks, new Side("bare requests", bare(proxy)));
+        }
+    }
+
+    private static Everlock direct(Servers servers) {
+        String[] urls = servers.nodes.stream().map(node -> "redis://" + node.address()).toArray(String[]::new);
+        Path library = Path.of(Servers.PROGRAM).resolveSibling(System.mapLibraryName("everlock_java"));
+        return Everlock.builder().urls(urls).nativeLibrary(library).build();
+    }
+
+    /** Redisson has its default settings, and uses the client's server. */
+    private static void besideRedisson(Servers servers, Everlock locks, Side further) throws Exception {
+        try (var spring = new AnnotationConfigApplicationContext()) {
             spring.registerBean(Everlock.class, () -> locks);
             spring.register(Annotated.class);
             spring.refresh();
@@ -93,19 +137,17 @@ class Benchmark {
             RedissonClient redisson = Redisson.create(config);
             try {
                 compare(servers.nodes.get(0), new Side("Redisson", reentrant(redisson::getLock)),
-                        new Side("bare", bare(proxy)),
                         List.of(new Side("`mutex`", mutex(locks)), new Side("`getLock`", reentrant(locks::getLock)),
-                                new Side("`@Locked`", spring.getBean(Annotated.class)::run)));
+                                new Side("`@Locked`", spring.getBean(Annotated.class)::run), further));
             } finally {
                 redisson.shutdown();
-                THREADS.shutdown();
             }
         }
     }
 
-    private static void compare(Servers.Server node, Side peer, Side bare, List<Side> ours) throws Exception {
+    private static void compare(Servers.Server node, Side peer, List<Side> ours) throws Exception {
         var sides = new ArrayList<>(ours);
-        sides.addAll(List.of(peer, bare));
+        sides.add(peer);
         for (Moment warming = Moment.now(); warming.elapsed() < WARM_UP_MILLIS;) {
             for (Load load : LOADS) {
                 takeTurns(sides, load, 1);
@@ -114,15 +156,14 @@ class Benchmark {
         var compiler = ManagementFactory.getCompilationMXBean();
         long compiled = compiler.getTotalCompilationTime();
         Moment began = Moment.now();
-        System.out.println("| load | interface | locks per second | ratio to Redisson | ratio to bare requests | "
-                + "microseconds of the client's CPU: everlock, Redisson, bare |\n|---|---|---|---|---|---|");
+        System.out.println("| load | interface | locks per second | ratio to Redisson | "
+                + "microseconds of the client's CPU: everlock, Redisson |\n|---|---|---|---|---|");
         for (Load load : LOADS) {
             takeTurns(sides, load, TURNS);
             assertEquals("", node.redis("KEYS", "*" + MARK + "*"), "locks are left");
             for (Side side : ours) {
-                System.out.printf(Locale.ROOT, "| %s | %s | %.0f | %s | %s | %.0f, %.0f, %.0f |%n", load.title,
-                        side.title, quartile(side.rates, 2), side.ratioTo(peer), side.ratioTo(bare),
-                        side.micros(), peer.micros(), bare.micros());
+                System.out.printf(Locale.ROOT, "| %s | %s | %.0f | %s | %.0f, %.0f |%n", load.title,
+                        side.title, quartile(side.rates, 2), side.ratioTo(peer), side.micros(), peer.micros());
             }
         }
         System.out.printf("%nThe turns took %d ms. The compiler worked for %d ms, which the CPU times include.%n",
@@ -230,7 +271,7 @@ class Benchmark {
                 rate.add(count * 1e9 / (System.nanoTime() - began.get()));
                 return count;
             };
-            for (var count : THREADS.invokeAll(Collections.nCopies(load.threads, thread))) {
+            for (var count : load.executor.invokeAll(Collections.nCopies(load.threads, thread))) {
                 locks += count.get();
             }
             cpuNanos += cpuNanos();
