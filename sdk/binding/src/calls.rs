@@ -276,10 +276,18 @@ impl Calls {
         }
     }
 
-    /// Does the same for the locks whose lease is at most this long.
+    /// Does the same for the locks whose lease is at most this long. Those that the caller has not collected are
+    /// released, and their calls fail as too late.
     pub fn disown_leases_up_to(&mut self, longest: Duration) {
         for (_, lock) in self.locks.extract_if(|_, lock| lock.lease <= longest) {
             self.orders.give(move |_| lock.disown());
+        }
+        let is_due = |outcome: &Outcome| match outcome {
+            Ok(Success::Locked(lock, _)) => lock.has_lease_up_to(longest),
+            _ => false,
+        };
+        for grant in self.queue.withdraw(is_due, too_late) {
+            self.discard(grant);
         }
     }
 
@@ -357,9 +365,7 @@ impl Calls {
                 }
                 Err(ended) => {
                     self.discard(ended);
-                    Err(Failure(
-                        json!({ "acquired": false, "code": Code::Unavailable, "message": TOO_LATE, "isLate": true }),
-                    ))
+                    Err(too_late())
                 }
             },
         }
@@ -378,6 +384,13 @@ impl Calls {
     fn discard(&self, value: impl Send + 'static) {
         self.orders.give(move |_| drop(value));
     }
+}
+
+/// The failure of a call whose lock has ended before the caller has collected it.
+fn too_late() -> Failure {
+    Failure(
+        json!({ "acquired": false, "code": Code::Unavailable, "message": TOO_LATE, "isLate": true }),
+    )
 }
 
 /// The library's thread. All `Calls` of a process share it.

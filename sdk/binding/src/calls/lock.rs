@@ -22,6 +22,10 @@ impl Uncollected {
         Self { guard: Some(guard), is_released, session }
     }
 
+    pub(super) fn has_lease_up_to(&self, longest: Duration) -> bool {
+        self.guard.as_ref().is_some_and(|guard| guard.lease() <= longest)
+    }
+
     /// Fails if the lock has ended while it waited to be collected.
     pub(super) fn collect(mut self) -> Result<Lock, Self> {
         let Some(guard) = self.guard.take_if(|guard| guard.is_valid()) else { return Err(self) };

@@ -63,6 +63,22 @@ impl Queue {
     pub(super) fn take(&self) -> Vec<Event> {
         std::mem::take(&mut self.events.lock())
     }
+
+    /// Turns the chosen outcomes into failures, and returns them as they were.
+    pub(super) fn withdraw(
+        &self,
+        is_chosen: impl Fn(&Outcome) -> bool,
+        failure: impl Fn() -> Failure,
+    ) -> Vec<Outcome> {
+        let mut events = self.events.lock();
+        let withdrawn = events.iter_mut().filter_map(|event| match event {
+            Event::Ended(_, outcome) if is_chosen(outcome) => {
+                Some(std::mem::replace(outcome, Err(failure())))
+            }
+            _ => None,
+        });
+        withdrawn.collect()
+    }
 }
 
 /// Ends a call when it is dropped, so also after a cancellation or a panic.
