@@ -4,11 +4,13 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.gson.JsonObject;
 import everlock.RedisCredentials;
+import everlock.internal.Json;
 import everlock.internal.Threads;
 import everlock.internal.Warnings;
 import everlock.internal.http.Reply;
 import everlock.internal.http.Transport;
 import java.lang.ref.WeakReference;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -24,8 +26,8 @@ import java.util.concurrent.TimeoutException;
  */
 public final class Link implements Transport {
     private static final Reply LATE = Reply.unknown(0, "no response in time");
-    /** The links of {@code memory://} by their options, so that all such clients share their locks. */
-    private static final Map<String, Link> IN_MEMORY = new ConcurrentHashMap<>();
+    /** The links of {@code memory://} by the start of their keys, so that such clients share their locks. */
+    private static final Map<List<String>, Link> IN_MEMORY = new ConcurrentHashMap<>();
 
     private final JsonObject options;
     private final RedisCredentials.Provider credentials;
@@ -42,7 +44,10 @@ public final class Link implements Transport {
     }
 
     static Link inMemory(JsonObject options) {
-        return IN_MEMORY.computeIfAbsent(options.toString(), _ -> new Link(options, null));
+        String globalPrefix = options.has("globalPrefix") ? Json.text(options, "globalPrefix") : "Evermind";
+        String identity = options.has("identity") ? Json.text(options, "identity") : "anonymous";
+        List<String> scope = globalPrefix.isEmpty() ? List.of() : List.of(globalPrefix, identity);
+        return IN_MEMORY.computeIfAbsent(scope, _ -> new Link(options, null));
     }
 
     /** It connects in the background. */
