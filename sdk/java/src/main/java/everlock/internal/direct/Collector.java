@@ -3,15 +3,14 @@ package everlock.internal.direct;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonParser;
-import everlock.RedisCredentials;
 import everlock.internal.Moment;
 import everlock.internal.Threads;
 import everlock.internal.Warnings;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
+import java.lang.ref.WeakReference;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.function.BooleanSupplier;
 
 /**
  * The daemon thread that hands out the events of one port, until that ends.
@@ -27,16 +26,15 @@ final class Collector implements Runnable {
     private static final int LINGER_TICKS = 4;
 
     private final Port port;
-    private final RedisCredentials.Provider credentials;
-    private final BooleanSupplier isClosed;
+    /** It is weak, so that an unreachable client ends, also if its provider of credentials refers to it. */
+    private final WeakReference<Link> link;
     private MemorySegment buffer = Arena.ofAuto().allocate(1 << 14);
     private int lastNumber;
     private int quietTicks;
 
-    Collector(Port port, RedisCredentials.Provider credentials, BooleanSupplier isClosed) {
+    Collector(Port port, Link link) {
         this.port = port;
-        this.credentials = credentials;
-        this.isClosed = isClosed;
+        this.link = new WeakReference<>(link);
     }
 
     @Override
@@ -90,7 +88,9 @@ final class Collector implements Runnable {
             default -> {
                 int question = value.getAsJsonArray().get(0).getAsInt();
                 String server = value.getAsJsonArray().get(1).getAsString();
-                Threads.forAction(() -> port.answer(question, server, credentials)).start();
+                if (link.get() instanceof Link asked) {
+                    Threads.forAction(() -> port.answer(question, server, asked.credentials())).start();
+                }
             }
         }
     }
@@ -99,7 +99,8 @@ final class Collector implements Runnable {
         port.tick(SLOW_TICKS);
         quietTicks = port.lastNumber() == lastNumber ? quietTicks + 1 : 0;
         lastNumber = port.lastNumber();
-        if (quietTicks >= LINGER_TICKS && isClosed.getAsBoolean()) {
+        Link user = link.get();
+        if (quietTicks >= LINGER_TICKS && (user == null || user.isClosed())) {
             port.endIfUnused();
         }
     }

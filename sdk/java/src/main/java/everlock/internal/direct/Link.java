@@ -9,7 +9,6 @@ import everlock.internal.Threads;
 import everlock.internal.Warnings;
 import everlock.internal.http.Reply;
 import everlock.internal.http.Transport;
-import java.lang.ref.WeakReference;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -126,6 +125,14 @@ public final class Link implements Transport {
         }
     }
 
+    boolean isClosed() {
+        return isClosed;
+    }
+
+    RedisCredentials.Provider credentials() {
+        return credentials;
+    }
+
     private Port enter() {
         Port present = port;
         while (!present.enter()) {
@@ -139,9 +146,7 @@ public final class Link implements Transport {
         if (port == ended) {
             options.addProperty("hasStarted", hasConnected);
             var opened = new Port(options.toString());
-            var link = new WeakReference<>(this);
-            var work = new Collector(opened, credentials, () -> isOver(link));
-            Thread thread = Threads.named("collector").newThread(work);
+            Thread thread = Threads.named("collector").newThread(new Collector(opened, this));
             try {
                 thread.start();
             } catch (OutOfMemoryError e) {
@@ -152,11 +157,6 @@ public final class Link implements Transport {
             port = opened;
         }
         return port;
-    }
-
-    private static boolean isOver(WeakReference<Link> reference) {
-        Link link = reference.get();
-        return link == null || link.isClosed;
     }
 
     /** An outage has the library's own warnings. */
