@@ -33,6 +33,8 @@ public final class Link implements Transport {
     private final Map<Object, Port> jobs = new ConcurrentHashMap<>();
     private volatile Port port;
     private volatile Thread collector;
+    /** The first call, until it has a result. */
+    private volatile Call connecting;
     private volatile boolean hasConnected;
     private volatile boolean isClosed;
 
@@ -52,7 +54,8 @@ public final class Link implements Transport {
     /** It connects in the background. */
     static Link toRedis(JsonObject options, RedisCredentials.Provider credentials) {
         var link = new Link(options, credentials);
-        link.begin("connect", "").result().thenAccept(link::connected);
+        link.connecting = link.begin("connect", "");
+        link.connecting.result().thenAccept(link::connected);
         return link;
     }
 
@@ -114,6 +117,10 @@ public final class Link implements Transport {
     @Override
     public void close() {
         isClosed = options.has("urls");
+        if (connecting instanceof Call first) {
+            first.cancel();
+            first.result().join();
+        }
         Thread last = collector;
         if (isClosed && port.endIfUnused()) {
             try {
@@ -159,11 +166,12 @@ public final class Link implements Transport {
         return port;
     }
 
-    /** An outage has the library's own warnings. */
+    /** An outage has the library's own warnings, and {@link #close} cancels the call. */
     private void connected(Call.Result result) {
+        connecting = null;
         hasConnected = result.isSuccess();
         Reply reply = result.reply();
-        if (!reply.isSuccess() && !reply.isTransient()) {
+        if (!reply.isSuccess() && !reply.isTransient() && !isClosed) {
             Threads.forAction(() -> Warnings.log("the client can't use Redis: " + reply.failure())).start();
         }
     }
