@@ -68,7 +68,9 @@ public final class BootProperties {
                 "it is empty: " + Arguments.GIVE_URL + ". If the application uses no lock, remove the property");
         boolean isDirect = Settings.isRedisUrl(urls[0]);
         // Spring Boot also splits at the commas in a password, and between the hosts of one URL.
-        builder.urls(isDirect ? new String[] {String.join(",", listed)} : urls);
+        List<String> all = List.of(listed);
+        List<String> inner = all.subList(all.indexOf(urls[0]), all.lastIndexOf(urls[urls.length - 1]) + 1);
+        builder.urls(isDirect ? new String[] {String.join(",", inner)} : urls);
         return isDirect;
     }
 
