@@ -44,7 +44,8 @@ final class Library {
             MemorySegment message = arena.allocate(MESSAGE_BYTES);
             long port = (long) Handles.OPEN.invokeExact(text, (int) text.byteSize(), message, MESSAGE_BYTES);
             if (port <= 0) {
-                throw new IllegalArgumentException(text(message, -port));
+                String reason = text(message, -port);
+                throw new IllegalArgumentException(reason.replaceFirst("^nodeTimeoutMs", "nodeTimeout in ms"));
             }
             return port;
         } catch (Throwable e) {
