@@ -92,7 +92,7 @@ final class DirectKit {
         assertTrue(text.matches("(?s).*(" + pattern + ").*") && !text.contains(SECRET), text);
     }
 
-    /** Another JVM, which finds the library by the system property. */
+    /** Another JVM, with the system property that names the library. */
     static final class Child {
         final Process process;
         private final List<String> lines = new CopyOnWriteArrayList<>();

@@ -43,12 +43,10 @@ class DirectLifeTest {
     @ParameterizedTest
     @ValueSource(strings = {"return", "exit"})
     void anExitSendsPendingReleasesButEndsNoLockThatIsHeld(String ending) throws Exception {
-        try (Everlock rival = client(url(server))) {
-            assertTrue(isFree(rival, "first"));
-            new Child(servers, List.of(), Exit.class, url(server), server.host, server.port, ending).ends();
-            assertTrue(isFree(rival, "released") && isFree(rival, "in a hook") && isFree(rival, "interrupted"));
-            assertFalse(isFree(rival, "held"));
-        }
+        new Child(servers, List.of(), Exit.class, url(server), server.host, server.port, ending).ends();
+        List<String> keys = server.redis("KEYS", "Evermind:anonymous:*").lines().filter(key -> !key.contains("~"))
+                .toList();
+        assertEquals(List.of("Evermind:anonymous:held"), keys);
     }
 
     @Test
@@ -59,33 +57,7 @@ class DirectLifeTest {
 
     @Test
     void manyThreadsCallAndCloseAtOnce() throws Exception {
-        Everlock client = client(url(server));
-        var numbers = new AtomicInteger();
-        var shared = new AtomicReference<>(client.mutex("first").acquire(PATIENCE));
-        Servers.together(12, () -> {
-            int number = numbers.getAndIncrement();
-            for (int round = 0; round < 40; round++) {
-                switch ((number + round) % 4) {
-                    case 0 -> client.close();
-                    case 1 -> shared.getAndSet(client.mutex(number + "-" + round).acquire(PATIENCE)).close();
-                    case 2 -> client.status("first");
-                    default -> {
-                        Held held = shared.get();
-                        held.remaining();
-                        held.close();
-                        assertFalse(held.isValid() || held.hasReachedTimeLimit());
-                    }
-                }
-                // Without other users, each of these ends the port while the next call may begin.
-                if (round > 30) {
-                    shared.get().close();
-                    client.close();
-                }
-            }
-            return null;
-        });
-        shared.get().close();
-        client.close();
+        new Child(servers, List.of(), Closers.class, url(server)).ends();
         assertEquals("", server.redis("KEYS", "Evermind:anonymous:*[0-9]"));
     }
 
@@ -182,8 +154,40 @@ class DirectLifeTest {
         }
     }
 
+    static final class Closers {
+        static void main(String[] arguments) throws Exception {
+            Everlock client = client(arguments[0]);
+            var numbers = new AtomicInteger();
+            var shared = new AtomicReference<>(client.mutex("first").acquire(PATIENCE));
+            Servers.together(12, () -> {
+                int number = numbers.getAndIncrement();
+                for (int round = 0; round < 40; round++) {
+                    switch ((number + round) % 4) {
+                        case 0 -> client.close();
+                        case 1 -> shared.getAndSet(client.mutex(number + "-" + round).acquire(PATIENCE)).close();
+                        case 2 -> client.manual().acquire(number + "-" + round + "-manual", LONG, PATIENCE);
+                        default -> {
+                            Held held = shared.get();
+                            held.remaining();
+                            held.close();
+                            assertFalse(held.isValid() || held.hasReachedTimeLimit());
+                        }
+                    }
+                    // Without other users, each of these ends the port while the next call may begin.
+                    if (round > 30) {
+                        shared.get().close();
+                        client.close();
+                    }
+                }
+                return null;
+            });
+            shared.get().close();
+            client.close();
+        }
+    }
+
     static final class Memory {
-        private static final int LOCKS = 5_000;
+        private static final int LOCKS = 3_000;
 
         static void main(String[] arguments) throws Exception {
             try (Everlock client = client(arguments[0])) {

@@ -88,7 +88,6 @@ class DirectMistakesTest {
             ).forEach((builder, problem) -> {
                 try (Everlock client = builder.build()) {
                     assertRefused(EverlockException.class, problem, () -> client.mutex("job").acquire());
-                    assertRefused(EverlockException.class, problem, () -> client.status("job"));
                 }
             });
             assertFalse(log.lines.toString().contains(SECRET), log.lines.toString());

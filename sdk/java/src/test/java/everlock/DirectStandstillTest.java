@@ -67,7 +67,7 @@ class DirectStandstillTest {
     }
 
     private void start(Class<?> main) throws Exception {
-        assertTrue(isFree(rival, "first"));
+        rival.mutex("first").acquire(PATIENCE).close();
         child = new Child(servers, List.of("-agentlib:jdwp=transport=dt_socket,server=y,suspend=n,address=127.0.0.1:0"),
                 main, url);
         var connector = Bootstrap.virtualMachineManager().attachingConnectors().stream()

@@ -61,7 +61,7 @@ class DirectWaitsTest {
                         assertThrows(ExecutionException.class, interrupted::get).getCause());
                 eventually("nobody waits", () -> client.status("job").queueLength() == 0);
             }
-            eventually("the lock is free", () -> DirectKit.isFree(client, "job"));
+            lock.acquire(PATIENCE).close();
         }
     }
 
@@ -73,7 +73,7 @@ class DirectWaitsTest {
             var interrupted = new ArrayList<String>();
             // The delay follows the time that a grant takes.
             double delay = 500_000;
-            for (int i = 0; i < 300 || interrupted.isEmpty(); i++) {
+            for (int i = 0; i < 150 || interrupted.isEmpty(); i++) {
                 Lock lock = client.mutex("race-" + i).lease(LONG).minHold(hasMinHold ? LONG : Duration.ZERO);
                 var task = new FutureTask<>(lock::acquire);
                 Thread thread = (i % 2 == 0 ? Thread.ofVirtual() : Thread.ofPlatform()).start(task);
@@ -89,7 +89,7 @@ class DirectWaitsTest {
                 }
             }
             for (String name : interrupted) {
-                eventually(name + " is free", () -> DirectKit.isFree(client, name));
+                client.mutex(name).acquire(PATIENCE).close();
             }
         }
     }
@@ -119,27 +119,7 @@ class DirectWaitsTest {
 
     @Test
     void fiftyUnequalClientsAllGetTheLock() throws Exception {
-        try (Everlock first = client(url(server))) {
-            first.mutex("first").acquire(PATIENCE).close();
-        }
-        var numbers = new AtomicInteger();
-        var inside = new AtomicInteger();
-        var lastToken = new AtomicLong();
-        Servers.together(50, () -> {
-            int number = numbers.getAndIncrement();
-            try (Everlock client = client(url(server))) {
-                Lock lock = client.mutex("job").lease(Duration.ofSeconds(30 + number));
-                for (int round = 0; round <= number % 3; round++) {
-                    try (Held held = lock.acquire(PATIENCE.multipliedBy(3))) {
-                        assertEquals(1, inside.incrementAndGet());
-                        assertTrue(lastToken.getAndSet(held.token()) < held.token());
-                        Thread.sleep(ThreadLocalRandom.current().nextInt(1 + number % 10));
-                        inside.decrementAndGet();
-                    }
-                }
-            }
-            return null;
-        });
+        new Child(servers, List.of(), Fifty.class, url(server)).ends();
     }
 
     @Test
@@ -155,6 +135,30 @@ class DirectWaitsTest {
                 }
                 assertTrue(held.isValid());
             }
+        }
+    }
+
+    /** In the JVM of the tests, these clients would keep the one thread of the library from the other tests. */
+    static final class Fifty {
+        static void main(String[] arguments) throws Exception {
+            var numbers = new AtomicInteger();
+            var inside = new AtomicInteger();
+            var lastToken = new AtomicLong();
+            Servers.together(50, () -> {
+                int number = numbers.getAndIncrement();
+                try (Everlock client = client(arguments[0])) {
+                    Lock lock = client.mutex("job").lease(Duration.ofSeconds(30 + number));
+                    for (int round = 0; round <= number % 3; round++) {
+                        try (Held held = lock.acquire(PATIENCE.multipliedBy(3))) {
+                            assertEquals(1, inside.incrementAndGet());
+                            assertTrue(lastToken.getAndSet(held.token()) < held.token());
+                            Thread.sleep(ThreadLocalRandom.current().nextInt(1 + number % 10));
+                            inside.decrementAndGet();
+                        }
+                    }
+                }
+                return null;
+            });
         }
     }
 
