@@ -4,11 +4,12 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import com.google.gson.JsonObject;
 import everlock.RedisCredentials;
+import everlock.internal.Json;
 import everlock.internal.Threads;
 import everlock.internal.Warnings;
 import everlock.internal.http.Reply;
 import everlock.internal.http.Transport;
-import java.lang.ref.WeakReference;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -24,14 +25,16 @@ import java.util.concurrent.TimeoutException;
  */
 public final class Link implements Transport {
     private static final Reply LATE = Reply.unknown(0, "no response in time");
-    /** The links of {@code memory://} by their options, so that all such clients share their locks. */
-    private static final Map<String, Link> IN_MEMORY = new ConcurrentHashMap<>();
+    /** The links of {@code memory://} by the start of their keys, so that such clients share their locks. */
+    private static final Map<List<String>, Link> IN_MEMORY = new ConcurrentHashMap<>();
 
     private final JsonObject options;
     private final RedisCredentials.Provider credentials;
     private final Map<Object, Port> jobs = new ConcurrentHashMap<>();
     private volatile Port port;
     private volatile Thread collector;
+    /** The first call, until it has a result. */
+    private volatile Call connecting;
     private volatile boolean hasConnected;
     private volatile boolean isClosed;
 
@@ -42,13 +45,17 @@ public final class Link implements Transport {
     }
 
     static Link inMemory(JsonObject options) {
-        return IN_MEMORY.computeIfAbsent(options.toString(), _ -> new Link(options, null));
+        String globalPrefix = options.has("globalPrefix") ? Json.text(options, "globalPrefix") : "Evermind";
+        String identity = options.has("identity") ? Json.text(options, "identity") : "anonymous";
+        List<String> scope = globalPrefix.isEmpty() ? List.of() : List.of(globalPrefix, identity);
+        return IN_MEMORY.computeIfAbsent(scope, _ -> new Link(options, null));
     }
 
     /** It connects in the background. */
     static Link toRedis(JsonObject options, RedisCredentials.Provider credentials) {
         var link = new Link(options, credentials);
-        link.begin("connect", "").result().thenAccept(link::connected);
+        link.connecting = link.begin("connect", "");
+        link.connecting.result().thenAccept(link::connected);
         return link;
     }
 
@@ -110,6 +117,10 @@ public final class Link implements Transport {
     @Override
     public void close() {
         isClosed = options.has("urls");
+        if (connecting instanceof Call first) {
+            first.cancel();
+            first.result().join();
+        }
         Thread last = collector;
         if (isClosed && port.endIfUnused()) {
             try {
@@ -119,6 +130,14 @@ public final class Link implements Transport {
                 Thread.currentThread().interrupt();
             }
         }
+    }
+
+    boolean isClosed() {
+        return isClosed;
+    }
+
+    RedisCredentials.Provider credentials() {
+        return credentials;
     }
 
     private Port enter() {
@@ -134,9 +153,7 @@ public final class Link implements Transport {
         if (port == ended) {
             options.addProperty("hasStarted", hasConnected);
             var opened = new Port(options.toString());
-            var link = new WeakReference<>(this);
-            var work = new Collector(opened, credentials, () -> isOver(link));
-            Thread thread = Threads.named("collector").newThread(work);
+            Thread thread = Threads.named("collector").newThread(new Collector(opened, this));
             try {
                 thread.start();
             } catch (OutOfMemoryError e) {
@@ -149,16 +166,12 @@ public final class Link implements Transport {
         return port;
     }
 
-    private static boolean isOver(WeakReference<Link> reference) {
-        Link link = reference.get();
-        return link == null || link.isClosed;
-    }
-
-    /** An outage has the library's own warnings. */
+    /** An outage has the library's own warnings, and {@link #close} cancels the call. */
     private void connected(Call.Result result) {
+        connecting = null;
         hasConnected = result.isSuccess();
         Reply reply = result.reply();
-        if (!reply.isSuccess() && !reply.isTransient()) {
+        if (!reply.isSuccess() && !reply.isTransient() && !isClosed) {
             Threads.forAction(() -> Warnings.log("the client can't use Redis: " + reply.failure())).start();
         }
     }
