@@ -119,17 +119,18 @@ maven() {
     MAVEN_OPTS="${MAVEN_OPTS:-} $quick_java" mvn --batch-mode --no-transfer-progress --file sdk/java "$@"
 }
 
-# prepare_program [--bench]: builds the program for the tests of a client, unless EVERLOCK names one.
+# prepare_program [--bench]: builds the program for the tests of a client, unless EVERLOCK names one. The
+# native library for Java lies beside it.
 prepare_program() {
     local profile=debug
     prepare redis-server cc
     [[ -z ${EVERLOCK:-} ]] || return 0
     if [[ $1 == --bench ]]; then
         profile=release
-        cargo build --quiet --release --package everlock-proxy
+        cargo build --quiet --release --package everlock-proxy --package everlock-java
     else
         # With the features of the tests, so that no dependency is compiled again.
-        cargo build --quiet --workspace --all-features --bins --examples
+        cargo build --quiet --workspace --all-features --lib --bins --examples
     fi
     EVERLOCK=$(realpath "${CARGO_TARGET_DIR:-target}/$profile/everlock")
     export EVERLOCK
