@@ -20,6 +20,8 @@
     <!-- The latest release of both shedlock-core and shedlock-spring. -->
     <shedlock.version>7.12.0</shedlock.version>
     <spring.version>7.1.1</spring.version>
+    <!-- Further options for the JVM of the tests. -->
+    <argLine/>
   </properties>
 
   <dependencies>
@@ -168,6 +170,7 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.7.0</version>
         <configuration>
+          <argLine>--enable-native-access=ALL-UNNAMED ${argLine}</argLine>
           <properties>
             <!-- Most tests wait for servers. -->
             <configurationParameters>

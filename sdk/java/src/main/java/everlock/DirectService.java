@@ -140,4 +140,9 @@ final class DirectService implements Service {
     public void closeConnections() {
         link.close();
     }
+
+    /** Only for tests. */
+    RequestService requests() {
+        return requests;
+    }
 }

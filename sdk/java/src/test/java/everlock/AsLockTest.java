@@ -13,31 +13,24 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import everlock.internal.Json;
 import everlock.internal.Moment;
 import java.util.concurrent.FutureTask;
-import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
 
 class AsLockTest {
-    private static Servers servers;
-    private static Servers.Server proxy;
-    private static Everlock locks;
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(3);
     private int counter;
 
     @BeforeAll
-    static void start() throws Exception {
-        servers = new Servers(3);
-        proxy = servers.proxy();
-        locks = proxy.client();
-        servers.nodes.get(0).kill();
+    static void killANode() throws Exception {
+        for (Mode mode : Mode.values()) {
+            SHARED.servers(mode).nodes.get(0).kill();
+        }
     }
 
-    @AfterAll
-    static void stop() {
-        servers.close();
-    }
-
-    @Test
-    void fiftyThreadsEnterItTwiceEach() throws Exception {
+    @InBothModes
+    void fiftyThreadsEnterItTwiceEach(Mode mode) throws Exception {
+        Everlock locks = SHARED.gateway(mode).client();
         together(50, () -> {
             var outer = locks.mutex("turns").asLock();
             var inner = locks.mutex("turns").asLock();
@@ -53,8 +46,9 @@ class AsLockTest {
         assertEquals(50, counter);
     }
 
-    @Test
-    void otherThreadsNeitherEnterNorUnlockIt() throws Exception {
+    @InBothModes
+    void otherThreadsNeitherEnterNorUnlockIt(Mode mode) throws Exception {
+        Everlock locks = SHARED.gateway(mode).client();
         var lock = locks.mutex("owned").asLock();
         lock.lock();
         inThread(() -> {
@@ -68,8 +62,10 @@ class AsLockTest {
         assertThrows(IllegalArgumentException.class, locks.readLock("owned")::asLock);
     }
 
-    @Test
-    void onlyTwoMethodsCanBeInterrupted() throws Exception {
+    @InBothModes
+    void onlyTwoMethodsCanBeInterrupted(Mode mode) throws Exception {
+        var gateway = SHARED.gateway(mode);
+        Everlock locks = gateway.client();
         var lock = locks.mutex("interrupted").fifo().asLock();
         Thread.currentThread().interrupt();
         assertTrue(lock.tryLock());
@@ -83,7 +79,7 @@ class AsLockTest {
         });
         var thread = new Thread(waiter);
         thread.start();
-        eventually("it waits", () -> Json.number(proxy.ask("status", "interrupted"), "queueLength") > 0);
+        eventually("it waits", () -> Json.number(gateway.ask("status", "interrupted"), "queueLength") > 0);
         thread.interrupt();
         Thread.sleep(300);
         assertFalse(waiter.isDone());
@@ -91,16 +87,18 @@ class AsLockTest {
         assertTrue(waiter.get());
     }
 
-    @Test
-    void aLostLockIsNotEnteredAgain() throws Exception {
+    @InBothModes
+    void aLostLockIsNotEnteredAgain(Mode mode) throws Exception {
+        var gateway = SHARED.gateway(mode);
+        Everlock locks = gateway.client();
         var lock = locks.mutex("lost").asLock();
         lock.lock();
-        proxy.ask("revoke", "lost");
+        gateway.ask("revoke", "lost");
         // While the key has expired on only one of the two running nodes, the status has no quorum.
-        for (var node : servers.nodes.subList(1, 3)) {
+        for (var node : SHARED.servers(mode).nodes.subList(1, 3)) {
             eventually("it has expired", () -> node.redis("keys", "Evermind:*lost").isBlank());
         }
-        assertFalse(Json.flag(proxy.ask("status", "lost"), "locked"));
+        assertFalse(Json.flag(gateway.ask("status", "lost"), "locked"));
         assertThrows(LockLostException.class, lock::lock);
         assertThrows(LockLostException.class, lock::tryLock);
         assertThrows(LockLostException.class, lock::unlock);

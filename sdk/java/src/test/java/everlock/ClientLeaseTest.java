@@ -11,12 +11,11 @@ import java.time.Instant;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import net.javacrumbs.shedlock.core.LockConfiguration;
-import org.junit.jupiter.api.Test;
 
 /** The lease that the builder gives to all locks of a client. */
 class ClientLeaseTest {
-    private static Everlock client(Servers servers, Duration lease) throws Exception {
-        return Everlock.builder().urls(servers.proxy().url()).lease(lease).build();
+    private static Everlock client(Mode mode, Servers servers, Duration lease) throws Exception {
+        return servers.gateway(mode).builder().lease(lease).build();
     }
 
     private static Duration left(Everlock client, String name) throws InterruptedException {
@@ -24,10 +23,10 @@ class ClientLeaseTest {
         return status.remaining().orElseGet(() -> status.holders().get(0).remaining());
     }
 
-    @Test
-    void eachLockThatSetsNoLeaseGetsIt() throws Exception {
+    @InBothModes
+    void eachLockThatSetsNoLeaseGetsIt(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Everlock client = client(servers, ofMinutes(4));
+            Everlock client = client(mode, servers, ofMinutes(4));
             client.mutex("mutex").acquire();
             client.semaphore("permit", 3).acquire();
             client.getLock("reentrant").lock();
@@ -39,10 +38,10 @@ class ClientLeaseTest {
         }
     }
 
-    @Test
-    void itLengthensNoLockThatAsksForLess() throws Exception {
+    @InBothModes
+    void itLengthensNoLockThatAsksForLess(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Everlock client = client(servers, ofMinutes(4));
+            Everlock client = client(mode, servers, ofMinutes(4));
             client.mutex("own").lease(ofMinutes(1)).acquire();
             client.getLock("limited").lock(1, TimeUnit.MINUTES);
             client.manual().acquire("manual", ofMinutes(1));
@@ -54,11 +53,11 @@ class ClientLeaseTest {
         }
     }
 
-    @Test
-    void aLeaseThatCannotWorkIsRefused() throws Exception {
+    @InBothModes
+    void aLeaseThatCannotWorkIsRefused(Mode mode) throws Exception {
         assertThrows(IllegalArgumentException.class, () -> Everlock.builder().lease(Duration.ZERO));
         try (var servers = new Servers(1, "--max-lease=30s")) {
-            ThreadLock lock = client(servers, ofMinutes(1)).getLock("a");
+            ThreadLock lock = client(mode, servers, ofMinutes(1)).getLock("a");
             String message = assertThrows(IllegalArgumentException.class, lock::lock).getMessage();
             assertTrue(message.contains("lease") && message.contains("30"), message);
         }

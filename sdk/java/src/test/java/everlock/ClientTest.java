@@ -29,10 +29,10 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 
 class ClientTest {
-    @Test
-    void fiftyTakeTurnsThroughTwoProxiesWithADeadNode() throws Exception {
+    @InBothModes
+    void fiftyTakeTurnsThroughTwoGatewaysWithADeadNode(Mode mode) throws Exception {
         try (var servers = new Servers(3)) {
-            var clients = List.of(servers.proxy().client(), servers.proxy().client());
+            var clients = List.of(servers.gateway(mode).client(), servers.gateway(mode).client());
             servers.nodes.get(0).kill();
             var turns = new AtomicInteger();
             var last = new AtomicLong();
@@ -161,7 +161,7 @@ class ClientTest {
     void badArgumentsAreNamed() {
         Everlock locks = Everlock.builder().urls("http://127.0.0.1:1").build();
         Map.<String, Executable>of(
-                "urls", () -> Everlock.builder().urls("redis://:secret@127.0.0.1"),
+                "urls", () -> Everlock.builder().urls("http://:secret@127.0.0.1"),
                 "apiKey", () -> Everlock.builder().apiKey("a\nsecret"),
                 "name", () -> locks.mutex("\ud800"),
                 "also", () -> locks.mutex("a", ""),

@@ -58,10 +58,10 @@ class CloseTest {
         LOGGER.removeHandler(handler);
     }
 
-    @Test
-    void itWarnsOnceOfEachHeldLock() throws Exception {
+    @InBothModes
+    void itWarnsOnceOfEachHeldLock(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            closeWithLocks(servers.proxy().client());
+            closeWithLocks(servers.gateway(mode).client());
         }
     }
 
@@ -88,12 +88,12 @@ class CloseTest {
         job.orElseThrow().unlock();
     }
 
-    @Test
-    void aHeldLockIsRenewedUntilItsRelease() throws Exception {
+    @InBothModes
+    void aHeldLockIsRenewedUntilItsRelease(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Everlock locks = proxy.client();
-            Lock rival = proxy.client().mutex(own);
+            var gateway = servers.gateway(mode);
+            Everlock locks = gateway.client();
+            Lock rival = gateway.client().mutex(own);
             Held held = locks.mutex(own).lease(Duration.ofSeconds(20)).acquire();
             locks.close();
             Thread.sleep(21_000);
@@ -103,12 +103,12 @@ class CloseTest {
         }
     }
 
-    @Test
-    void aWaitGoesOnAndItsLockGetsTheWarning() throws Exception {
+    @InBothModes
+    void aWaitGoesOnAndItsLockGetsTheWarning(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Everlock locks = proxy.client();
-            Held rival = proxy.client().mutex(own + "awaited").acquire();
+            var gateway = servers.gateway(mode);
+            Everlock locks = gateway.client();
+            Held rival = gateway.client().mutex(own + "awaited").acquire();
             var waiting = Servers.inThread(() -> locks.mutex(own + "awaited").fifo().acquire());
             eventually("it waits", () -> locks.status(own + "awaited").queueLength() == 1);
             locks.close();

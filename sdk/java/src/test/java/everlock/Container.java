@@ -15,7 +15,7 @@ import java.util.function.Supplier;
 
 /**
  * Deploys {@link DeployedApplication} in a class loader of its own, as a servlet container does, and fails if anything
- * of it is left afterwards. The arguments are the URL of a proxy and a method of the application.
+ * of it is left afterwards. The arguments are the URL of a gateway and a method of the application.
  */
 final class Container {
     private static final long PATIENCE_MILLIS = 60_000;

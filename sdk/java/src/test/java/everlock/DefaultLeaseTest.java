@@ -8,9 +8,8 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import net.javacrumbs.shedlock.core.LockConfiguration;
-import org.junit.jupiter.api.Test;
 
-/** The lease that the proxy chooses for a lock that is renewed. */
+/** The lease that the proxy or the native library chooses for a lock that is renewed. */
 class DefaultLeaseTest {
     private static long left(Everlock client, String name) throws InterruptedException {
         return client.status(name).remaining().orElseThrow().toMillis();
@@ -20,10 +19,10 @@ class DefaultLeaseTest {
         assertTrue(left <= seconds * 1_000 && left > (seconds - 4) * 1_000, left + " ms instead of " + seconds + " s");
     }
 
-    @Test
-    void onePrimaryHasThirtySecondsWithinTheTimeLimit() throws Exception {
+    @InBothModes
+    void onePrimaryHasThirtySecondsWithinTheTimeLimit(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Everlock client = servers.proxy().client();
+            Everlock client = servers.gateway(mode).client();
             assertLease(30, client.mutex("mutex").acquire().remaining().toMillis());
             client.getLock("reentrant").lock();
             assertLease(30, left(client, "reentrant"));
@@ -39,10 +38,10 @@ class DefaultLeaseTest {
         }
     }
 
-    @Test
-    void itOutlastsMaxHoldByTenSecondsAtMost() throws Exception {
+    @InBothModes
+    void itOutlastsMaxHoldByTenSecondsAtMost(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Everlock client = servers.proxy().client();
+            Everlock client = servers.gateway(mode).client();
             client.mutex("held").maxHold(ofSeconds(8)).acquire();
             assertLease(18, left(client, "held"));
             // The first renewal is due after 6 s.
@@ -51,10 +50,10 @@ class DefaultLeaseTest {
         }
     }
 
-    @Test
-    void itDoesNotOutlastLockAtMostFor() throws Exception {
+    @InBothModes
+    void itDoesNotOutlastLockAtMostFor(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Everlock client = servers.proxy().client();
+            Everlock client = servers.gateway(mode).client();
             var provider = new EverlockLockProvider(client);
             provider.lock(new LockConfiguration(Instant.now(), "short", ofSeconds(20), Duration.ZERO)).orElseThrow();
             assertLease(20, left(client, "short"));

@@ -40,7 +40,7 @@ final class DeployedApplication {
     }
 
     private static Lock connect() {
-        locks = Everlock.builder().urls(URL).build();
+        locks = Clients.builder(URL).build();
         return locks.mutex(NAME);
     }
 
@@ -110,7 +110,8 @@ final class DeployedApplication {
     /** A release that has failed is repeated in the background. */
     static void repeatedRelease() {
         connect();
-        var backlog = new Backlog(((RequestService) locks.service()).transport());
+        var requests = locks.service() instanceof DirectService direct ? direct.requests() : locks.service();
+        var backlog = new Backlog(((RequestService) requests).transport());
         locks.close();
         backlog.add(Json.parse("{\"key\":\"" + NAME + "\",\"uuid\":\"gone\"}"), HOUR.toMillis());
     }
@@ -163,7 +164,8 @@ final class DeployedApplication {
     /** The action has the context of its own application. */
     static void loseTheLock() throws Exception {
         assertTrue(held.isValid());
-        var revoke = HttpRequest.newBuilder(URI.create(URL + "/lock/revoke")).header("Content-Type", "application/json")
+        var revoke = HttpRequest.newBuilder(URI.create(System.getProperty("operator") + "/lock/revoke"))
+                .header("Content-Type", "application/json")
                 .POST(HttpRequest.BodyPublishers.ofString("{\"key\":\"" + NAME + "\"}")).build();
         assertEquals(200, HttpClient.newHttpClient().send(revoke, HttpResponse.BodyHandlers.discarding()).statusCode());
         ClassLoader own = DeployedApplication.class.getClassLoader();

@@ -30,36 +30,26 @@ import java.util.stream.Stream;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 
-/** The hook, for each way to a lock. The tests share a proxy, and each has its own prefix. */
+/** The hook, for each way to a lock. The tests share their servers, and each has its own prefix. */
 class EventsTest {
-    private static Servers servers;
-    private static Servers.Server proxy;
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(1);
 
     private final String prefix = UUID.randomUUID().toString();
     private final List<LockEvent> events = new CopyOnWriteArrayList<>();
     private final List<Thread> threads = new CopyOnWriteArrayList<>();
     private Everlock locks;
 
-    @BeforeAll
-    static void startServers() throws Exception {
-        servers = new Servers(1);
-        proxy = servers.proxy();
-    }
-
-    @AfterAll
-    static void stopServers() {
-        servers.close();
-    }
-
     @ParameterizedTest
-    @ValueSource(strings = {"proxy", "double"})
+    @ValueSource(strings = {"proxy", "direct", "double"})
     void eachWaitAndEachHoldHasOneEvent(String service) throws Exception {
         connect(service, this::record);
         Held held = locks.mutex("b", "a").note("web-1").acquire();
@@ -72,9 +62,9 @@ class EventsTest {
         assertEquals(List.of("", "web-1", ""), all.stream().map(event -> event.holder().orElse("")).toList());
     }
 
-    @Test
-    void theDurationsAreThoseOfTheWaitAndOfTheHold() throws Exception {
-        connect("proxy", this::record);
+    @InBothModes
+    void theDurationsAreThoseOfTheWaitAndOfTheHold(Mode mode) throws Exception {
+        connect(mode, this::record);
         Moment began = Moment.now();
         Held held = locks.mutex("a").acquire();
         assertTrue(locks.mutex("a").tryAcquire(ofMillis(100)).isEmpty());
@@ -93,7 +83,7 @@ class EventsTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"proxy", "double"})
+    @ValueSource(strings = {"proxy", "direct", "double"})
     void interruptionsMistakesAndManualLocksHaveNoEvents(String service) throws Exception {
         connect(service, this::record);
         ManualGrant grant = locks.manual().acquire("a", ofMinutes(1));
@@ -106,8 +96,8 @@ class EventsTest {
     }
 
     @Test
-    void aRefusalHasTheCodeOfTheProxyOrIsUnavailable() throws Exception {
-        var limited = servers.proxy("--identity-rate=1");
+    void aRefusalHasTheCodeOfTheProxy() throws Exception {
+        var limited = SHARED.servers(Mode.PROXY).proxy("--identity-rate=1");
         locks = Everlock.builder().urls(limited.url()).prefix(prefix).onEvent(this::record).build();
         assertThrows(UnavailableException.class, () -> {
             while (true) {
@@ -116,7 +106,14 @@ class EventsTest {
             }
         });
         expect("refused a too_many_requests");
-        limited.kill();
+    }
+
+    @InBothModes
+    void aRefusalInAnOutageIsUnavailable(Mode mode) throws Exception {
+        var doomed = SHARED.servers(mode).gateway(mode);
+        locks = doomed.builder().prefix(prefix).onEvent(this::record).build();
+        locks.status("a");
+        doomed.kill();
         assertThrows(UnavailableException.class, locks.getLock("a")::tryLock);
         assertThrows(LockException.class, () -> new EverlockLockProvider(locks).lock(job(PATIENCE)));
         expect("refused a unavailable", "refused job unavailable");
@@ -128,7 +125,7 @@ class EventsTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"proxy", "double"})
+    @ValueSource(strings = {"proxy", "direct", "double"})
     void reentrantLocksReportOnlyTheirOutermostHold(String service) throws Exception {
         connect(service, this::record);
         var both = locks.getReadWriteLock("shop:a");
@@ -148,9 +145,9 @@ class EventsTest {
         }
     }
 
-    @Test
-    void aLossIsReportedOnceByTheCallerAndNotByTheTimer() throws Exception {
-        connect("proxy", this::record);
+    @InBothModes
+    void aLossIsReportedOnceByTheCallerAndNotByTheTimer(Mode mode) throws Exception {
+        connect(mode, this::record);
         Held asked = locks.mutex("asked").timeLimit(ofSeconds(1)).acquire();
         Held closed = locks.mutex("closed").timeLimit(ofSeconds(1)).acquire();
         ThreadLock skipped = locks.getLock("skipped");
@@ -173,11 +170,11 @@ class EventsTest {
         expect("acquired skipped", "released skipped");
     }
 
-    @Test
-    void aLossThatOnlyTheReleaseShowsIsNoRelease() throws Exception {
-        connect("proxy", this::record);
+    @InBothModes
+    void aLossThatOnlyTheReleaseShowsIsNoRelease(Mode mode) throws Exception {
+        connect(mode, this::record);
         Held held = locks.mutex("a").lease(ofMinutes(5)).acquire();
-        var node = servers.nodes.get(0);
+        var node = SHARED.servers(mode).nodes.get(0);
         node.redis("KEYS", "Evermind*" + prefix + ":a").lines()
                 .forEach(key -> assertDoesNotThrow(() -> node.redis("DEL", key)));
         assertThrows(LockLostException.class, held::close);
@@ -197,7 +194,7 @@ class EventsTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"proxy", "double"})
+    @ValueSource(strings = {"proxy", "direct", "double"})
     void aSkippedJobIsRefusedAndAnExtensionIsNoNewHold(String service) {
         connect(service, this::record);
         var provider = new EverlockLockProvider(locks);
@@ -209,9 +206,9 @@ class EventsTest {
         assertEquals(all.get(0).token(), all.get(2).token());
     }
 
-    @Test
-    void aJobThatOutlastsItsLockIsLost() throws Exception {
-        connect("proxy", this::record);
+    @InBothModes
+    void aJobThatOutlastsItsLockIsLost(Mode mode) throws Exception {
+        connect(mode, this::record);
         SimpleLock lock = new EverlockLockProvider(locks).lock(job(ofSeconds(2))).orElseThrow();
         Thread.sleep(2_100);
         lock.unlock();
@@ -219,28 +216,28 @@ class EventsTest {
     }
 
     /** The test's thread stands for that of a KeepAliveLockProvider. */
-    @Test
-    void aHookThatBlocksDoesNotStopTheThreadThatExtendsJobs() throws Exception {
+    @InBothModes
+    void aHookThatBlocksDoesNotStopTheThreadThatExtendsJobs(Mode mode) throws Exception {
         var mayReturn = new CompletableFuture<Void>();
-        connect("proxy", event -> {
+        connect(mode, event -> {
             events.add(event);
             if (event.kind().equals("lost")) {
                 mayReturn.orTimeout(PATIENCE.toSeconds(), SECONDS).join();
             }
         });
         SimpleLock lock = inThread(() -> new EverlockLockProvider(locks).lock(job(ofMinutes(5)))).get().orElseThrow();
-        proxy.ask("revoke", prefix + ":job");
+        SHARED.gateway(mode).ask("revoke", prefix + ":job");
         assertEquals(Optional.empty(), lock.extend(ofMinutes(5), ZERO));
         eventually("the hook runs", () -> events.size() == 2);
         assertTrue(mayReturn.complete(null));
         expect("acquired job", "lost job");
     }
 
-    @Test
-    void aLockedMethodReportsToTheHookOfTheBuilderAndToEachBeanOnce() {
+    @InBothModes
+    void aLockedMethodReportsToTheHookOfTheBuilderAndToEachBeanOnce(Mode mode) {
         LockHook shared = this::record;
         var kinds = new ArrayList<String>();
-        connect("proxy", shared);
+        connect(mode, shared);
         try (var context = new AnnotationConfigApplicationContext()) {
             context.registerBean(Everlock.class, () -> locks);
             context.registerBean("shared", LockHook.class, () -> shared);
@@ -254,9 +251,10 @@ class EventsTest {
         }
     }
 
-    @Test
-    void aHookThatThrowsChangesNoResult() throws Exception {
-        connect("proxy", event -> {
+    @InBothModes
+    @Execution(ExecutionMode.SAME_THREAD)
+    void aHookThatThrowsChangesNoResult(Mode mode) throws Exception {
+        connect(mode, event -> {
             throw event.kind().equals("acquired") ? new NoClassDefFoundError("exporter") : new AssertionError("bug");
         });
         try (var warnings = LoggedWarnings.about("throwing-hook")) {
@@ -270,9 +268,9 @@ class EventsTest {
         }
     }
 
-    @Test
-    void aHookThatBlocksBeyondTheLeaseCostsNoLockAndNoInterruption() throws Exception {
-        connect("proxy", event -> {
+    @InBothModes
+    void aHookThatBlocksBeyondTheLeaseCostsNoLockAndNoInterruption(Mode mode) throws Exception {
+        connect(mode, event -> {
             assertDoesNotThrow(() -> Thread.sleep(event.kind().equals("acquired") ? 6_000 : 1));
             record(event);
         });
@@ -287,7 +285,7 @@ class EventsTest {
 
     /** A reentrant lock does not wait for the one whose event it is. */
     @ParameterizedTest
-    @ValueSource(strings = {"proxy", "double"})
+    @ValueSource(strings = {"proxy", "direct", "double"})
     void theLocksOfAHookHaveNoEvents(String service) {
         connect(service, event -> {
             for (String name : List.of("audit", "a")) {
@@ -302,8 +300,15 @@ class EventsTest {
     }
 
     private void connect(String service, LockHook hook) {
-        locks = service.equals("double") ? new FakeEverlock(hook).client()
-                : Everlock.builder().urls(proxy.url()).prefix(prefix).onEvent(hook).build();
+        if (service.equals("double")) {
+            locks = new FakeEverlock(hook).client();
+        } else {
+            connect(service.equals("proxy") ? Mode.PROXY : Mode.DIRECT, hook);
+        }
+    }
+
+    private void connect(Mode mode, LockHook hook) {
+        locks = SHARED.gateway(mode).builder().prefix(prefix).onEvent(hook).build();
     }
 
     private void record(LockEvent event) {

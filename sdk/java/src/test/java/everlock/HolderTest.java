@@ -10,17 +10,18 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import java.util.List;
 import java.util.Optional;
 import java.util.regex.Pattern;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 
 /** What the exception for a busy lock says of its holder. The patterns leave no room for an owner id. */
 class HolderTest {
     private static final String NOTE = "a\nb\u001b[2J\u009b\u202e<b>\"ü\"</b>";
     private static final String QUOTED = Pattern.quote("\"a\\nb\\u001b[2J\\u009b\\u202e<b>\\\"ü\\\"</b>\"");
 
-    @Test
-    void theExceptionNamesTheHolderButNotItsOwnerId() throws Exception {
+    @InBothModes
+    void theExceptionNamesTheHolderButNotItsOwnerId(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            for (Everlock locks : List.of(new FakeEverlock().client(), servers.proxy().client())) {
+            for (Everlock locks : List.of(new FakeEverlock().client(), servers.gateway(mode).client())) {
                 Held held = locks.mutex(NOTE).lease(ofMinutes(1)).note(NOTE).acquire();
                 ContendedException busy = refusal(locks.mutex(NOTE));
                 assertEquals(Optional.of(NOTE), busy.holder());
@@ -46,10 +47,11 @@ class HolderTest {
         }
     }
 
-    @Test
-    void aNameAndANoteStayTextInTheLogAndInOtherExceptions() throws Exception {
+    @InBothModes
+    @Execution(ExecutionMode.SAME_THREAD)
+    void aNameAndANoteStayTextInTheLogAndInOtherExceptions(Mode mode) throws Exception {
         try (var servers = new Servers(1); var warnings = LoggedWarnings.about("[2J")) {
-            Everlock locks = Everlock.builder().urls(servers.proxy().url()).onEvent(event ->
+            Everlock locks = servers.gateway(mode).builder().onEvent(event ->
                     event.holder().ifPresent(holder -> {
                         throw new IllegalStateException(holder);
                     })).build();

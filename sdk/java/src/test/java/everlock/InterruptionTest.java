@@ -15,7 +15,6 @@ import java.util.Set;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.parallel.Isolated;
 
 /** It runs alone, since its load would delay the renewals of other tests. */
@@ -24,10 +23,11 @@ class InterruptionTest {
     private static final String SELECTOR = "HttpClient-\\d+-SelectorManager";
 
     /** The client has a JVM of its own. In this one, the locks of earlier tests may use the shared threads. */
-    @Test
-    void aThousandInterruptedAcquiresLeaveNothing() throws Exception {
+    @InBothModes
+    void aThousandInterruptedAcquiresLeaveNothing(Mode mode) throws Exception {
         try (var servers = new Servers(3)) {
-            var command = Servers.command(Servers.java(), getClass().getName(), servers.proxy().url());
+            var command = Servers.command(Servers.java(), mode.javaOptions(), getClass().getName(),
+                    servers.gateway(mode).url());
             Process client = servers.spawn(command.redirectErrorStream(true));
             var output = Servers.inThread(() -> String.join("\n", client.inputReader().lines().toList()));
             assertEquals(0, client.waitFor(), output.get());
@@ -40,7 +40,7 @@ class InterruptionTest {
     public static void main(String[] arguments) throws Exception {
         // Servers starts the thread of its own HTTP client.
         Class.forName(Servers.class.getName());
-        Everlock locks = Everlock.builder().urls(arguments[0]).build();
+        Everlock locks = Clients.builder(arguments[0]).build();
         Set<Thread> before = Thread.getAllStackTraces().keySet();
         Moment began = Moment.now();
         var work = Servers.inThread(() -> {

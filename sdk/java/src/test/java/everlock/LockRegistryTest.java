@@ -33,13 +33,13 @@ class LockRegistryTest {
     private final FakeEverlock fake = new FakeEverlock();
     private final EverlockLockRegistry limited = new EverlockLockRegistry(fake.client(), "shop", ofMinutes(1));
 
-    @Test
-    void twoRegistriesShareTheLocksOfOneKey() throws Exception {
+    @InBothModes
+    void twoRegistriesShareTheLocksOfOneKey(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Everlock locks = proxy.client();
+            var gateway = servers.gateway(mode);
+            Everlock locks = gateway.client();
             var first = new EverlockLockRegistry(locks, "shop", ofMinutes(1));
-            LockRegistry<?> second = new EverlockLockRegistry(proxy.client(), "shop");
+            LockRegistry<?> second = new EverlockLockRegistry(gateway.client(), "shop");
             first.obtain("a").lock();
             assertTrue(first.obtain("a").tryLock());
             assertEquals(2, locks.getLock("shop:a").getHoldCount());
@@ -51,7 +51,7 @@ class LockRegistryTest {
             first.obtain("a").unlock();
             first.obtain("a").unlock();
             assertEquals(1, second.executeLocked("a", ZERO, () -> 1));
-            proxy.kill();
+            gateway.kill();
             var error = assertThrows(CannotAcquireLockException.class, second.obtain("a")::tryLock);
             assertInstanceOf(UnavailableException.class, error.getCause());
         }

@@ -16,11 +16,11 @@ import java.util.logging.Handler;
 import java.util.logging.LogRecord;
 import java.util.logging.Logger;
 import java.util.logging.StreamHandler;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -28,22 +28,11 @@ import org.junit.jupiter.params.provider.MethodSource;
 class ManualLocksTest {
     private static final Logger LOGGER = Logger.getLogger("everlock");
 
-    private static Servers servers;
-    private static Servers.Server proxy;
-
-    @BeforeAll
-    static void start() throws Exception {
-        servers = new Servers(1, "--max-lease=12h");
-        proxy = servers.proxy();
-    }
-
-    @AfterAll
-    static void stop() {
-        servers.close();
-    }
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(1, "--max-lease=12h");
 
     static List<Named<Everlock>> clients() {
-        return List.of(Named.of("proxy", proxy.client()), Named.of("double", new FakeEverlock().client()));
+        return SHARED.clients();
     }
 
     @ParameterizedTest
@@ -82,11 +71,12 @@ class ManualLocksTest {
         assertThrows(IllegalArgumentException.class, () -> manual.release("", "owner"));
     }
 
-    @Test
-    void aLeaseAboveTheMaximumGetsAdviceForALockThatNothingRenews() throws Exception {
+    @InBothModes
+    void aLeaseAboveTheMaximumGetsAdviceForALockThatNothingRenews(Mode mode) throws Exception {
+        var gateway = SHARED.gateway(mode);
         // The proxy's own words don't matter.
-        try (var relay = new Relay(proxy.url(), "ask for less", "other")) {
-            ManualLocks manual = relay.client().manual();
+        try (var relay = new Relay(gateway.operator().url(), "ask for less", "other")) {
+            ManualLocks manual = (mode == Mode.PROXY ? relay.client() : gateway.client()).manual();
             Duration lease = ofHours(13);
             for (Executable call : List.<Executable>of(
                     () -> manual.acquire("long", lease), () -> manual.extend("long", "owner", lease))) {
@@ -96,23 +86,24 @@ class ManualLocksTest {
         }
     }
 
-    @Test
-    void anotherClientReleasesItThroughTheProxyThatIsLeft() throws Exception {
-        Servers.Server first = servers.proxy();
-        ManualLocks scheduler = Everlock.builder().urls(first.url()).prefix("staging").build().manual();
+    @InBothModes
+    void anotherClientReleasesItThroughTheGatewayThatIsLeft(Mode mode) throws Exception {
+        var first = SHARED.servers(mode).gateway(mode);
+        ManualLocks scheduler = first.builder().prefix("staging").build().manual();
         String owner = scheduler.acquire("job", ofHours(1)).owner();
         first.kill();
         assertThrows(UnavailableException.class, () -> scheduler.extend("job", owner, ofHours(1)));
         assertThrows(UnavailableException.class, () -> scheduler.release("job", owner));
 
-        Everlock worker = Everlock.builder().urls(first.url(), proxy.url()).build();
+        Everlock worker = SHARED.gateway(mode).clientAfter(first);
         worker.manual().extend("staging:job", owner, ofHours(1));
         worker.manual().release("staging:job", owner);
         worker.mutex("staging:job").tryAcquire().orElseThrow().close();
     }
 
-    @Test
-    void itWarnsOnceOfAShortPause() throws Exception {
+    @InBothModes
+    @Execution(ExecutionMode.SAME_THREAD)
+    void itWarnsOnceOfAShortPause(Mode mode) throws Exception {
         List<String> warnings = new CopyOnWriteArrayList<>();
         Handler handler = new StreamHandler() {
             @Override
@@ -124,11 +115,16 @@ class ManualLocksTest {
         };
         LOGGER.addHandler(handler);
         try (var own = new Servers(0)) {
-            Servers.Server paused = own.new Server();
-            own.spawn(Servers.command(Servers.PROGRAM, "serve", "--node-timeout=500ms", "--listen", paused.address(),
-                    "--node=redis://" + own.redis().address() + "?init=60s&pause=5s"));
-            proxy.client().manual().acquire("safe", ofMinutes(1), PATIENCE);
-            ManualLocks manual = paused.client().manual();
+            String node = "redis://" + own.redis().address() + "?init=60s&pause=5s";
+            Everlock.Builder paused = Clients.builder(node).nodeTimeout(Duration.ofMillis(500));
+            if (mode == Mode.PROXY) {
+                var address = own.new Server();
+                own.spawn(Servers.command(Servers.PROGRAM, "serve", "--node-timeout=500ms",
+                        "--listen", address.address(), "--node=" + node));
+                paused = Clients.builder(address.url());
+            }
+            SHARED.gateway(mode).client().manual().acquire("safe", ofMinutes(1), PATIENCE);
+            ManualLocks manual = paused.build().manual();
             manual.acquire("first", ofMinutes(1), PATIENCE);
             manual.acquire("second", ofMinutes(1), PATIENCE);
             assertEquals(List.of("first"), warnings);

@@ -75,11 +75,11 @@ class MistakesTest {
         }
     }
 
-    @Test
-    void theLockOfAThreadThatHasEndedStaysAndGetsOneWarning() throws Exception {
+    @InBothModes
+    void theLockOfAThreadThatHasEndedStaysAndGetsOneWarning(Mode mode) throws Exception {
         try (var servers = new Servers(1); var warnings = LoggedWarnings.about(name)) {
-            var proxy = servers.proxy();
-            Lock mutex = proxy.client().mutex(name + " living").lease(ofMinutes(2));
+            var gateway = servers.gateway(mode);
+            Lock mutex = gateway.client().mutex(name + " living").lease(ofMinutes(2));
             Everlock locks = mutex.client();
             mutex.asThreadLock().lock();
             runIn("careful", () -> use(locks.getLock(name)));
@@ -94,13 +94,13 @@ class MistakesTest {
         }
     }
 
-    @Test
-    void aRevocationFreesTheLockOfAThreadThatHasEnded() throws Exception {
+    @InBothModes
+    void aRevocationFreesTheLockOfAThreadThatHasEnded(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Lock mutex = proxy.client().mutex(name);
+            var gateway = servers.gateway(mode);
+            Lock mutex = gateway.client().mutex(name);
             runIn("careless", mutex.lease(Duration.ofSeconds(3)).asThreadLock()::lock);
-            proxy.ask("revoke", name);
+            gateway.ask("revoke", name);
             mutex.acquire(Servers.PATIENCE).close();
         }
     }

@@ -22,46 +22,34 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import net.javacrumbs.shedlock.core.LockConfiguration;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
-/** Each test runs on a real proxy with the highest maximum lease, and on the double. It has names of its own. */
+/** Each test runs in both modes with the highest maximum lease, and on the double. It has names of its own. */
 @Execution(ExecutionMode.SAME_THREAD)
 class ParityTest {
     private static final Duration HOUR = Duration.ofHours(1);
     private static final Duration MONTH = Duration.ofDays(31);
     private static final Duration SHORT = Duration.ofMillis(300);
 
-    private static Servers servers;
-    private static Servers.Server proxy;
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(1, "--max-lease=12h");
 
     @Retention(RetentionPolicy.RUNTIME)
     @ParameterizedTest
     @MethodSource("clients")
-    @interface OnBoth {
-    }
-
-    @BeforeAll
-    static void start() throws Exception {
-        servers = new Servers(1, "--max-lease=12h");
-        proxy = servers.proxy();
-    }
-
-    @AfterAll
-    static void stop() {
-        servers.close();
+    @interface OnEach {
     }
 
     static List<Named<Everlock>> clients() {
-        return List.of(Named.of("proxy", proxy.client()), Named.of("double", new FakeEverlock().client()));
+        return SHARED.clients();
     }
 
-    @OnBoth
+    @OnEach
     void mutexesExcludeAndShowInTheStatus(Everlock client) throws InterruptedException {
         LockStatus free = client.status("a");
         assertFalse(free.isLocked() || free.note().isPresent() || free.remaining().isPresent(), free.toString());
@@ -83,7 +71,7 @@ class ParityTest {
         assertEquals(60, client.status("a").remaining().orElseThrow().toMinutes(), 2);
     }
 
-    @OnBoth
+    @OnEach
     void permitsAndReadersShare(Everlock client) throws InterruptedException {
         try (Held two = client.semaphore("s", 3).take(2).note("two").acquire()) {
             assertTrue(client.semaphore("s", 5).take(2).tryAcquire().isEmpty());
@@ -105,14 +93,14 @@ class ParityTest {
         client.writeLock("r").tryAcquire().orElseThrow().close();
     }
 
-    @OnBoth
+    @OnEach
     void tokensNeedMoreThanAnInt(Everlock client) throws Exception {
         try (Held held = client.mutex("token").acquire()) {
             assertEquals(16, Long.toString(held.token()).length());
         }
     }
 
-    @OnBoth
+    @OnEach
     void theLimitsOfEveryProxyApply(Everlock client) throws Exception {
         Duration lease = Duration.ofHours(12);
         Lock lock = client.mutex("limits");
@@ -126,7 +114,7 @@ class ParityTest {
         }
     }
 
-    @OnBoth
+    @OnEach
     void aWaitOutlastsAMinimumHold(Everlock client) throws Exception {
         Lock job = client.mutex("outlasted").minHold(SHORT);
         for (int run = 0; run < 3; run++) {
@@ -140,7 +128,7 @@ class ParityTest {
         });
     }
 
-    @OnBoth
+    @OnEach
     void aWaitOutlastsAMaximumHold(Everlock client) throws Exception {
         var lost = new CountDownLatch(1);
         Held stuck = client.mutex("stuck").lease(Duration.ofSeconds(2)).maxHold(SHORT).acquire();
@@ -151,7 +139,7 @@ class ParityTest {
         assertThrows(LockLostException.class, stuck::close);
     }
 
-    @OnBoth
+    @OnEach
     void aQueueKeepsItsOrder(Everlock client) throws Exception {
         Lock lock = client.mutex("queue").fifo();
         Held first = lock.acquire();
@@ -166,7 +154,7 @@ class ParityTest {
         }
     }
 
-    @OnBoth
+    @OnEach
     void aWaitingWriterKeepsLaterReadersOut(Everlock client) throws Exception {
         for (Lock lock : List.of(client.writeLock("book"), client.mutex("index", "book"))) {
             Held reader = client.readLock("book").acquire();
@@ -179,7 +167,7 @@ class ParityTest {
         }
     }
 
-    @OnBoth
+    @OnEach
     void aWaitForAllPermitsKeepsLaterRequestsOut(Everlock client) throws Exception {
         Lock permit = client.semaphore("pool", 2);
         Held one = permit.acquire();
@@ -189,7 +177,7 @@ class ParityTest {
         assertTrue(all.get() > one.token());
     }
 
-    @OnBoth
+    @OnEach
     void anInterruptionEndsRequestsButNoRelease(Everlock client) throws Exception {
         Held held = client.mutex("interrupted").acquire();
         Thread.currentThread().interrupt();
@@ -200,7 +188,7 @@ class ParityTest {
         assertFalse(client.status("interrupted").isLocked());
     }
 
-    @OnBoth
+    @OnEach
     void onlyTheLockOfTheJdkIsReentrant(Everlock client) throws Exception {
         var lock = client.mutex("jdk").asLock();
         lock.lock();
@@ -213,7 +201,7 @@ class ParityTest {
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
     }
 
-    @OnBoth
+    @OnEach
     void aJobOfShedLockIsExtendedWithinTheLimit(Everlock client) throws Exception {
         var provider = new EverlockLockProvider(client);
         var job = new LockConfiguration(Instant.now(), "job", HOUR, HOUR);

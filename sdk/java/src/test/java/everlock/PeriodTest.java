@@ -19,10 +19,9 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -31,23 +30,13 @@ class PeriodTest {
     /** With it, an instance that stands by asks again after about two seconds. */
     private static final Duration PERIOD = Duration.ofSeconds(100);
     private static final ScheduledJob.Work<RuntimeException> NOTHING = held -> { };
-    private static Servers servers;
-    private static Servers.Server proxy;
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(3);
 
-    @BeforeAll
-    static void start() throws Exception {
-        servers = new Servers(3);
-        proxy = servers.proxy();
-    }
-
-    @AfterAll
-    static void stop() {
-        servers.close();
-    }
-
-    /** The first one has a hook, so that its locks are wrapped. */
-    static Stream<Named<Everlock>> both() {
-        return Stream.of(Named.of("proxy", Everlock.builder().urls(proxy.url()).onEvent(event -> { }).build()),
+    /** The real ones have a hook, so that their locks are wrapped. */
+    static Stream<Named<Everlock>> clients() {
+        return Stream.of(Named.of("proxy", SHARED.gateway(Mode.PROXY).builder().onEvent(event -> { }).build()),
+                Named.of("direct", SHARED.gateway(Mode.DIRECT).builder().onEvent(event -> { }).build()),
                 Named.of("fake", new FakeEverlock().client()));
     }
 
@@ -61,7 +50,7 @@ class PeriodTest {
     }
 
     @ParameterizedTest
-    @MethodSource("both")
+    @MethodSource("clients")
     void aJobRunsOnceAndTellsHowItEnded(Everlock locks) throws Exception {
         assertEquals(Optional.empty(), locks.status("good").lastRun());
         ScheduledJob good = locks.job("good", PERIOD).note("web-1");
@@ -85,7 +74,7 @@ class PeriodTest {
     }
 
     @ParameterizedTest
-    @MethodSource("both")
+    @MethodSource("clients")
     void otherInstancesRepeatAFailedRun(Everlock locks) throws Exception {
         assertEquals("2 runs, succeeded 1", startFour(locks, "mended", 1));
         assertEquals("3 runs, failed 2", startFour(locks, "broken", 9));
@@ -113,10 +102,10 @@ class PeriodTest {
         return begun + " runs, " + endOf(locks, name);
     }
 
-    @Test
-    void aJobRunsAgainInItsNextPeriod() throws Exception {
+    @InBothModes
+    void aJobRunsAgainInItsNextPeriod(Mode mode) throws Exception {
         var fake = new FakeEverlock();
-        for (Everlock locks : List.of(proxy.client(), fake.client())) {
+        for (Everlock locks : List.of(SHARED.gateway(mode).client(), fake.client())) {
             ScheduledJob job = locks.job("again", Duration.ofSeconds(1));
             assertTrue(job.run(NOTHING));
             Optional<Instant> success = lastRun(locks, "again").endedAt();
@@ -128,32 +117,33 @@ class PeriodTest {
         }
     }
 
-    @Test
-    void aRunThatIsStoppedHasItsReason() throws Exception {
+    @InBothModes
+    void aRunThatIsStoppedHasItsReason(Mode mode) throws Exception {
+        var gateway = SHARED.gateway(mode);
         var fake = new FakeEverlock();
         ScheduledJob.Work<Exception> untilLost = held -> {
             fake.advance(Duration.ofSeconds(3));
             eventually("the lock is lost", () -> !held.isValid());
         };
-        for (Everlock locks : List.of(proxy.client(), fake.client())) {
+        for (Everlock locks : List.of(gateway.client(), fake.client())) {
             ScheduledJob slow = locks.job("slow", PERIOD).lease(Duration.ofSeconds(2)).maxHold(Duration.ofMillis(1));
             assertThrows(LockLostException.class, () -> slow.run(untilLost));
             assertEquals("stopped held_too_long", endOf(locks, "slow"));
             assertFalse(slow.run(NOTHING));
         }
-        ScheduledJob revoked = proxy.client().job("revoked", PERIOD).lease(Duration.ofSeconds(6));
+        ScheduledJob revoked = gateway.client().job("revoked", PERIOD).lease(Duration.ofSeconds(6));
         assertThrows(LockLostException.class, () -> revoked.run(held -> {
-            proxy.ask("revoke", "revoked");
+            gateway.ask("revoke", "revoked");
             untilLost.run(held);
         }));
-        assertEquals("stopped revoked", endOf(proxy.client(), "revoked"));
+        assertEquals("stopped revoked", endOf(gateway.client(), "revoked"));
         assertTrue(revoked.run(NOTHING));
     }
 
-    @Test
-    void theRunOfAnInstanceThatIsCutOffIsAbandonedAndRepeated() throws Exception {
-        var doomed = servers.proxy();
-        Everlock other = proxy.client();
+    @InBothModes
+    void theRunOfAnInstanceThatIsCutOffIsAbandonedAndRepeated(Mode mode) throws Exception {
+        var doomed = SHARED.servers(mode).gateway(mode);
+        Everlock other = SHARED.gateway(mode).client();
         ScheduledJob job = doomed.client().job("cut off", PERIOD).retries(1).lease(Duration.ofSeconds(3));
         assertThrows(LockLostException.class, () -> job.run(held -> {
             doomed.kill();
@@ -163,9 +153,9 @@ class PeriodTest {
         assertEquals("succeeded 1", endOf(other, "cut off"));
     }
 
-    @Test
-    void aJobOutlastsOutages() throws Exception {
-        var shaky = servers.proxy();
+    @InBothModes
+    void aJobOutlastsOutages(Mode mode) throws Exception {
+        var shaky = SHARED.servers(mode).gateway(mode);
         Everlock locks = shaky.client();
         shaky.kill();
         var isUp = new CountDownLatch(1);
@@ -185,6 +175,7 @@ class PeriodTest {
 
     @Test
     void aJobDoesNotRunThroughAProxyThatShowsNoPeriod() throws Exception {
+        Gateway proxy = SHARED.gateway(Mode.PROXY);
         try (var relay = new Relay(proxy.url(), "period", "unused")) {
             ScheduledJob job = relay.client().job("old proxy", Duration.ofDays(1));
             var refusal = assertThrows(EverlockException.class, () -> job.run(held -> fail()));
@@ -194,7 +185,7 @@ class PeriodTest {
     }
 
     @ParameterizedTest
-    @MethodSource("both")
+    @MethodSource("clients")
     void wrongSettingsAreRefused(Everlock locks) throws Exception {
         Duration longest = Duration.ofDays(62);
         for (Duration period : new Duration[] {null, Duration.ZERO, Duration.ofMillis(999), longest.plusMillis(1)}) {
@@ -208,7 +199,7 @@ class PeriodTest {
     }
 
     @ParameterizedTest
-    @MethodSource("both")
+    @MethodSource("clients")
     void shedLockRecordsItsRunsWithoutAnOutcome(Everlock locks) throws Exception {
         var job = new LockConfiguration(Instant.now(), "shed", Duration.ofHours(1), Duration.ZERO);
         SimpleLock lock = new EverlockLockProvider(locks).lock(job).orElseThrow();
@@ -222,9 +213,9 @@ class PeriodTest {
         assertFalse(locks.status("shed").isLocked());
     }
 
-    @Test
-    void aJobOfShedLockThatOutlastsItsLockIsStopped() throws Exception {
-        Everlock locks = proxy.client();
+    @InBothModes
+    void aJobOfShedLockThatOutlastsItsLockIsStopped(Mode mode) throws Exception {
+        Everlock locks = SHARED.gateway(mode).client();
         var job = new LockConfiguration(Instant.now(), "overrun", Duration.ofSeconds(3), Duration.ZERO);
         SimpleLock lock = new EverlockLockProvider(locks).lock(job).orElseThrow();
         eventually("its lock ends", () -> !locks.status("overrun").isLocked());

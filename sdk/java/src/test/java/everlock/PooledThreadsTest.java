@@ -18,22 +18,22 @@ import java.util.concurrent.CyclicBarrier;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
 /** Fifty pooled threads in two processes. They append to one journal, which so has the true order of their steps. */
 class PooledThreadsTest {
     private static final int THREADS = 25;
 
-    @Test
-    void theyShareTheLocksBesideADeadNode(@TempDir Path folder) throws Exception {
+    @InBothModes
+    void theyShareTheLocksBesideADeadNode(Mode mode, @TempDir Path folder) throws Exception {
         Path journal = folder.resolve("journal");
         try (var servers = new Servers(3)) {
-            var proxies = List.of(servers.proxy(), servers.proxy());
+            var gateways = List.of(servers.gateway(mode), servers.gateway(mode));
             servers.nodes.get(0).kill();
             var processes = new ArrayList<Process>();
-            for (var proxy : proxies) {
-                var command = Servers.command(Servers.java(), Workers.class.getName(), proxy.url(), journal);
+            for (var gateway : gateways) {
+                var command = Servers.command(Servers.java(), mode.javaOptions(), Workers.class.getName(),
+                        gateway.url(), journal);
                 processes.add(servers.spawn(command.redirectErrorStream(true)));
             }
             var outputs = processes.stream()
@@ -81,7 +81,7 @@ class PooledThreadsTest {
         }
 
         public static void main(String[] arguments) throws Exception {
-            locks = Everlock.builder().urls(arguments[0]).build();
+            locks = Clients.builder(arguments[0]).build();
             journal = new FileOutputStream(arguments[1], true);
             try {
                 note("ready");

@@ -28,12 +28,12 @@ class PrefixTest {
     /** No test sends a request there. */
     private static final String UNUSED = "http://127.0.0.1:1";
 
-    @Test
-    void onlyTheSettingGoesBeforeNames() throws Exception {
+    @InBothModes
+    void onlyTheSettingGoesBeforeNames(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Everlock plain = proxy.client();
-            Everlock staging = Everlock.builder().urls(proxy.url()).prefix("staging").build();
+            var gateway = servers.gateway(mode);
+            Everlock plain = gateway.client();
+            Everlock staging = gateway.builder().prefix("staging").build();
             try (Held held = staging.mutex("a", "b").acquire()) {
                 assertEquals(Set.of("a", "b"), held.tokens().keySet());
                 assertTrue(staging.status("a").isLocked() && plain.status("staging:b").isLocked());

@@ -16,11 +16,11 @@ import org.junit.jupiter.api.condition.OS;
 class ProcessNoteTest {
     private static final String PID = " pid " + ProcessHandle.current().pid();
 
-    @Test
+    @InBothModes
     @EnabledOnOs(OS.LINUX)
-    void theDefaultNamesTheProcess() throws Exception {
+    void theDefaultNamesTheProcess(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            for (Everlock locks : List.of(servers.proxy().client(), new FakeEverlock().client())) {
+            for (Everlock locks : List.of(servers.gateway(mode).client(), new FakeEverlock().client())) {
                 assertEquals(Servers.run("uname", "-n") + PID, noteOf(locks, locks.mutex("a")));
                 assertEquals("mine", noteOf(locks, locks.mutex("a").note("mine")));
                 assertEquals("", noteOf(locks, locks.mutex("a").note("")));
@@ -37,10 +37,10 @@ class ProcessNoteTest {
         }
     }
 
-    @Test
-    void theSettingTurnsItOffButAJobKeepsItsHost() throws Exception {
+    @InBothModes
+    void theSettingTurnsItOffButAJobKeepsItsHost(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var builder = Everlock.builder().urls(servers.proxy().url());
+            var builder = servers.gateway(mode).builder();
             Everlock off = builder.processNote(false).build();
             assertEquals("", noteOf(off, off.mutex("a")));
             assertEquals("mine", noteOf(off, off.mutex("a").note("mine")));

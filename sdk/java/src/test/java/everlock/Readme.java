@@ -1,7 +1,9 @@
 package everlock;
 
+import static java.util.regex.Matcher.quoteReplacement;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -21,6 +23,13 @@ final class Readme {
                 .filter(block -> block.contains(text)).toList();
         assertEquals(1, blocks.size(), "blocks with " + text);
         return blocks.get(0);
+    }
+
+    /** Replaces the start of the recipe's builder, up to its URLs, so that no test uses the README's address. */
+    static String withUrls(String recipe, String builder) {
+        String changed = recipe.replaceAll("Everlock\\.builder\\(\\)\\s*\\.urls\\([^)]*\\)", quoteReplacement(builder));
+        assertNotEquals(recipe, changed, "the recipe has no URLs");
+        return changed;
     }
 
     /** All matches, of which there must be one at least. */

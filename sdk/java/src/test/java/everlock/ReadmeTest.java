@@ -18,11 +18,12 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 class ReadmeTest {
     @TempDir
     Path folder;
+    private List<String> javaOptions = List.of();
 
-    @Test
-    void theFirstExampleRuns() throws Exception {
+    @InBothModes
+    void theFirstExampleRuns(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            String example = Readme.block("class Invoices").replace("http://127.0.0.1:8080", servers.proxy().url());
+            String example = Readme.withUrls(Readme.block("class Invoices"), connect(mode, servers).builderSource());
             assertTrue(run(example).startsWith("token "));
         }
     }
@@ -65,36 +66,39 @@ class ReadmeTest {
                 """, "void enqueueExport");
     }
 
-    @Test
-    void theReentrantLocksNeedOnlyGson() throws Exception {
+    @InBothModes
+    void theReentrantLocksNeedOnlyGson(Mode mode) throws Exception {
         String gson = Path.of(Gson.class.getProtectionDomain().getCodeSource().getLocation().toURI()).toString();
-        Path source = Files.writeString(folder.resolve("Plain.java"), """
+        String plain = """
                 import everlock.*; import java.util.concurrent.TimeUnit; import java.util.function.*;
                 class Plain {
-                    public static void main(String[] urls) throws Exception {
-                        var locks = Everlock.builder().urls(urls).build();
+                    public static void main(String[] none) throws Exception {
+                        var locks = %s.build();
                         var it = new Plain();
                         it.ship(locks, 7, token -> System.out.println(token == locks.getLock("order:7").token()));
                         System.out.println(it.read(locks, () -> "" + locks.getLock("catalog").isLocked()));
                         System.out.println(locks.getLock("order:7").isLocked());
                     }
                     %s %s %s
-                }""".formatted(Readme.block("boolean ship"), Readme.block("String read"), Readme.block("void bill")));
+                }""";
         try (var servers = new Servers(1)) {
+            Path source = Files.writeString(folder.resolve("Plain.java"), plain.formatted(
+                    connect(mode, servers).builderSource(), Readme.block("boolean ship"), Readme.block("String read"),
+                    Readme.block("void bill")));
             assertEquals("true\nfalse\nfalse", Servers.run(Servers.java().subList(0, 3), "target/classes:" + gson,
-                    source, servers.proxy().url()));
+                    javaOptions, source));
         }
     }
 
     /** In each step of the move and of the way back, two neighbouring versions run side by side. */
-    @Test
-    void eachVersionOfAFleetExcludesItsNeighbours() throws Exception {
+    @InBothModes
+    void eachVersionOfAFleetExcludesItsNeighbours(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
             runRecipes("""
                     var config = new org.redisson.config.Config();
                     config.useSingleServer().setAddress("redis://%s").setTimeout(30_000);
                     RedissonClient redisson = org.redisson.Redisson.create(config);
-                    var locks = Everlock.builder().urls("%s").build();
+                    var locks = %s.build();
                     List<Consumer<Runnable>> versions = List.of(work -> under(redisson.getLock("a"), work),
                             work -> underBoth(redisson, locks, "a", work), work -> under(locks.getLock("a"), work));
                     try {
@@ -107,7 +111,7 @@ class ReadmeTest {
                     } finally {
                         redisson.shutdown();
                     }
-                    """.formatted(servers.nodes.get(0).address(), servers.proxy().url()),
+                    """.formatted(servers.nodes.get(0).address(), connect(mode, servers).builderSource()),
                     List.of(Readme.block("void underBoth"), Readme.block("void bill"), """
                     void under(java.util.concurrent.locks.Lock lock, Runnable work) {
                         lock.lock();
@@ -130,17 +134,16 @@ class ReadmeTest {
         }
     }
 
-    @Test
-    void eachEventIsASpanOfTheCallersTrace() throws Exception {
+    @InBothModes
+    void eachEventIsASpanOfTheCallersTrace(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var dead = servers.proxy();
+            var dead = servers.gateway(mode);
             dead.kill();
             runRecipes("""
                     var exporter = io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter.create();
                     Tracer tracer = io.opentelemetry.sdk.trace.SdkTracerProvider.builder().addSpanProcessor(
                             io.opentelemetry.sdk.trace.export.SimpleSpanProcessor.create(exporter)).build().get("a");
-                    var builder = Everlock.builder().onEvent(traceLocks(tracer));
-                    Everlock locks = builder.urls("%s").build();
+                    Everlock locks = %s.onEvent(traceLocks(tracer)).build();
                     Span request = tracer.spanBuilder("request").startSpan();
                     request.makeCurrent();
 
@@ -151,7 +154,8 @@ class ReadmeTest {
                     while (second.isValid()) {
                         Thread.sleep(20);
                     }
-                    assertThrows(UnavailableException.class, builder.urls("%s").build().mutex("c")::tryAcquire);
+                    Everlock cutOff = %s.onEvent(traceLocks(tracer)).build();
+                    assertThrows(UnavailableException.class, cutOff.mutex("c")::tryAcquire);
 
                     var spans = exporter.getFinishedSpanItems();
                     String one = ", lock.token=" + first.token() + "}", two = ", lock.token=" + second.token() + "}";
@@ -170,7 +174,7 @@ class ReadmeTest {
                     spans.forEach(span -> assertEquals(request.getSpanContext(), span.getParentSpanContext()));
                     spans.subList(1, 3).forEach(it ->
                             assertTrue(it.getEndEpochNanos() - it.getStartEpochNanos() > 5e7));
-                    """.formatted(servers.proxy().url(), dead.url()), "LockHook traceLocks");
+                    """.formatted(connect(mode, servers).builderSource(), dead.builderSource()), "LockHook traceLocks");
         }
     }
 
@@ -180,11 +184,11 @@ class ReadmeTest {
     }
 
     /** Each step loses its lock. The first one returns, so the loop goes on. */
-    @Test
-    void aLostLockReplacesNeitherAnInterruptionNorAnException() throws Exception {
+    @InBothModes
+    void aLostLockReplacesNeitherAnInterruptionNorAnException(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
             runRecipes("""
-                    var locks = Everlock.builder().urls("%s").build();
+                    var locks = %s.build();
                     var steps = new AtomicInteger();
                     var interrupted = assertThrows(InterruptedException.class, () -> work(locks, () -> {
                         assertTrue(steps.incrementAndGet() <= 2, "the loop has missed its interruption");
@@ -205,7 +209,7 @@ class ReadmeTest {
 
                     var billing = assertThrows(IllegalStateException.class, () -> bill(locks));
                     assertInstanceOf(LockLostException.class, billing.getSuppressed()[0]);
-                    """.formatted(servers.proxy().url()), List.of(Readme.block("void work("),
+                    """.formatted(connect(mode, servers).builderSource()), List.of(Readme.block("void work("),
                     Readme.block("void bill").replace("System.out.println(\"billing\")", "fail()"), """
                     Object fail() { lose(); throw new IllegalStateException(); }
                     void lose() {
@@ -239,7 +243,13 @@ class ReadmeTest {
                 }""".formatted(statements, String.join("\n", methods)));
     }
 
+    /** Gives the following examples the options that this mode needs. */
+    private Gateway connect(Mode mode, Servers servers) throws Exception {
+        javaOptions = mode.javaOptions();
+        return servers.gateway(mode);
+    }
+
     private String run(String source) throws Exception {
-        return Servers.run(Servers.java(), Files.writeString(folder.resolve("Example.java"), source));
+        return Servers.run(Servers.java(), javaOptions, Files.writeString(folder.resolve("Example.java"), source));
     }
 }

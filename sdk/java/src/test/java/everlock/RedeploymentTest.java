@@ -1,47 +1,42 @@
 package everlock;
 
+import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.parallel.Execution;
-import org.junit.jupiter.api.parallel.ExecutionMode;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /** Each test has a JVM of its own, in which {@link Container} sees all threads and collects the garbage. */
-@Execution(ExecutionMode.SAME_THREAD)
 class RedeploymentTest {
-    private static Servers servers;
-    private static String url;
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(1);
 
-    @BeforeAll
-    static void startServers() throws Exception {
-        servers = new Servers(1);
-        url = servers.proxy().url();
-    }
-
-    @AfterAll
-    static void stopServers() {
-        servers.close();
+    /** Each mode deploys one application at a time. */
+    @InBothModes
+    void theThreadsEndAndTheClassLoaderIsCollected(Mode mode) {
+        assertAll(Stream.of("unused", "released", "releasedAfterClose", "lostAfterClose", "usedAgain", "interrupted",
+                "repeatedRelease", "provider", "jobEndsAfterClose", "jobIsNeverUnlocked")
+                .map(application -> () -> deploy(mode, application)));
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"unused", "released", "releasedAfterClose", "lostAfterClose", "usedAgain", "interrupted",
-        "timedOut", "repeatedRelease", "provider", "jobEndsAfterClose", "jobIsNeverUnlocked", "fake"})
-    void theThreadsEndAndTheClassLoaderIsCollected(String application) throws Exception {
-        deploy(application);
+    @ValueSource(strings = {"timedOut", "fake"})
+    void aReplacedHttpClientAndTheDoubleLeaveNothingEither(String application) throws Exception {
+        deploy(Mode.PROXY, application);
     }
 
-    @Test
-    void aLibraryThatAnotherApplicationStillUsesKeepsNothingOfTheFirst() throws Exception {
-        deploy("sharedLibrary");
+    @InBothModes
+    void aLibraryThatAnotherApplicationStillUsesKeepsNothingOfTheFirst(Mode mode) throws Exception {
+        deploy(mode, "sharedLibrary");
     }
 
-    private static void deploy(String application) throws Exception {
-        var command = Servers.command(Servers.java(), "-XX:+UseSerialGC", Container.class.getName(), url, application);
-        Process container = servers.spawn(command.redirectErrorStream(true));
+    private static void deploy(Mode mode, String application) throws Exception {
+        Gateway gateway = SHARED.gateway(mode);
+        var command = Servers.command(Servers.java(), mode.javaOptions(), "-XX:+UseSerialGC",
+                "-Doperator=" + gateway.operator().url(), Container.class.getName(), gateway.url(), application);
+        Process container = SHARED.servers(mode).spawn(command.redirectErrorStream(true));
         var output = Servers.inThread(() -> String.join("\n", container.inputReader().lines().toList()));
         assertEquals(0, container.waitFor(), application + ": " + output.get());
     }

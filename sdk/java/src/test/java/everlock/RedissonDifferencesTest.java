@@ -15,32 +15,48 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import everlock.Contender.Calls;
 import java.lang.reflect.Method;
 import java.util.Arrays;
+import java.util.EnumMap;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.FutureTask;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
 import org.redisson.api.RLock;
 
 /** Each test plays one story on both libraries. The guide to switching lists the differences that they show. */
+@ParameterizedClass
+@EnumSource(Mode.class)
 class RedissonDifferencesTest {
     private static Servers servers;
-    private static Servers.Server proxy;
     private static Contender redisson;
-    private static Contender everlock;
+    private static final Map<Mode, Gateway> GATEWAYS = new EnumMap<>(Mode.class);
+
+    private final Mode mode;
+    private final Gateway gateway;
+    private final Contender everlock;
 
     private interface Story {
         Object play(Contender library, String name) throws Exception;
     }
 
+    RedissonDifferencesTest(Mode mode) {
+        this.mode = mode;
+        gateway = GATEWAYS.get(mode);
+        everlock = Contender.everlock(gateway.client());
+    }
+
     @BeforeAll
     static void start() throws Exception {
         servers = new Servers(1);
-        proxy = servers.proxy();
+        for (Mode mode : Mode.values()) {
+            GATEWAYS.put(mode, servers.gateway(mode));
+        }
         redisson = Contender.redisson(servers.nodes.get(0));
-        everlock = Contender.everlock(proxy.client());
     }
 
     @AfterAll
@@ -134,7 +150,7 @@ class RedissonDifferencesTest {
     @Test
     void aLossIsNoticedAtTheNextRenewal() throws Exception {
         Contender slow = new Contender(ThreadLock.class,
-                name -> proxy.client().mutex(name).lease(ofMinutes(5)).asThreadLock(),
+                name -> gateway.client().mutex(name).lease(ofMinutes(5)).asThreadLock(),
                 null, null, null);
         differ(redisson, slow, "[false, IllegalMonitorStateException]", "[true, IllegalMonitorStateException]",
                 (library, name) -> {
@@ -234,7 +250,7 @@ class RedissonDifferencesTest {
             var writer = inThread(() -> library.writer(name).tryLock(1, MINUTES));
             eventually("the writer waits", () -> library == redisson
                     ? !servers.nodes.get(0).redis("PUBSUB", "CHANNELS", "*" + name + "*").isEmpty()
-                    : proxy.client().status(name).writersWaiting() > 0);
+                    : gateway.client().status(name).writersWaiting() > 0);
             boolean reads = inThread(() -> {
                 boolean enters = library.reader(name).tryLock();
                 if (enters) {
@@ -259,7 +275,7 @@ class RedissonDifferencesTest {
     @Test
     void anOutageAndARestartWithoutData() throws Exception {
         try (var own = new Servers(1); var theirs = Contender.redisson(own.nodes.get(0))) {
-            Everlock client = own.proxy().client();
+            Everlock client = own.gateway(mode).client();
             Calls first = theirs.lock("a");
             ThreadLock second = client.mutex("a").lease(ofMinutes(2)).asThreadLock();
             first.lock();
@@ -280,7 +296,7 @@ class RedissonDifferencesTest {
     @Test
     void aClosedClientKeepsItsLocks() throws Exception {
         Contender theirs = Contender.redisson(servers.nodes.get(0));
-        differ(theirs, Contender.everlock(proxy.client()), "RedissonShutdownException", "true", (library, name) -> {
+        differ(theirs, Contender.everlock(gateway.client()), "RedissonShutdownException", "true", (library, name) -> {
             Calls lock = library.lock(name);
             lock.lock();
             library.close();
@@ -288,7 +304,7 @@ class RedissonDifferencesTest {
         });
     }
 
-    private static void differ(String inRedisson, String inEverlock, Story story) throws Exception {
+    private void differ(String inRedisson, String inEverlock, Story story) throws Exception {
         differ(redisson, everlock, inRedisson, inEverlock, story);
     }
 

@@ -14,6 +14,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import everlock.Contender.Calls;
 import everlock.internal.Moment;
 import java.util.List;
+import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
@@ -25,10 +26,10 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /** What Redisson's locks and ours have in common. {@link RedissonDifferencesTest} has the rest. */
 @ParameterizedClass
-@ValueSource(strings = {"redisson", "everlock"})
+@ValueSource(strings = {"redisson", "proxy", "direct"})
 class RedissonTest {
     private static Servers servers;
-    private static List<Contender> libraries;
+    private static Map<String, Contender> libraries;
 
     private final String name = UUID.randomUUID().toString();
     private final Contender library;
@@ -36,19 +37,21 @@ class RedissonTest {
     private int counter;
 
     RedissonTest(String which) {
-        library = libraries.get(which.equals("redisson") ? 0 : 1);
+        library = libraries.get(which);
         lock = library.lock(name);
     }
 
     @BeforeAll
     static void start() throws Exception {
         servers = new Servers(1);
-        libraries = List.of(Contender.redisson(servers.nodes.get(0)), Contender.everlock(servers.proxy().client()));
+        libraries = Map.of("redisson", Contender.redisson(servers.nodes.get(0)),
+                "proxy", Contender.everlock(servers.gateway(Mode.PROXY).client()),
+                "direct", Contender.everlock(servers.gateway(Mode.DIRECT).client()));
     }
 
     @AfterAll
     static void stop() {
-        libraries.forEach(Contender::close);
+        libraries.values().forEach(Contender::close);
         servers.close();
     }
 

@@ -24,8 +24,14 @@ import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
+import org.junit.jupiter.params.Parameter;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
 
 /** Plays the table of testing/scenarios, whose README has the steps. */
+@ParameterizedClass
+@EnumSource(Mode.class)
+@Execution(ExecutionMode.SAME_THREAD)
 class ScenariosTest {
     record Table(Map<String, Long> times, Map<String, Kind> kinds, List<Scenario> scenarios) {
     }
@@ -49,20 +55,21 @@ class ScenariosTest {
             boolean stays, Map<String, String> refused) {
     }
 
+    @Parameter
+    Mode mode;
     private Table table;
     private Servers servers;
-    private Servers.Server proxy;
+    private Gateway gateway;
     private Everlock shared;
     private Everlock rival;
 
     @TestFactory
-    @Execution(ExecutionMode.SAME_THREAD)
     List<DynamicTest> scenarios() throws Exception {
         table = new Gson().fromJson(Files.readString(Path.of("../../testing/scenarios/table.json")), Table.class);
         servers = new Servers(3);
-        proxy = servers.proxy();
-        shared = proxy.client();
-        rival = proxy.client();
+        gateway = servers.gateway(mode);
+        shared = gateway.client();
+        rival = gateway.client();
         return table.scenarios.stream().filter(it -> it.conversions.isEmpty() && !it.kind.equals("upgradable"))
                 .map(Play::new).map(play -> DynamicTest.dynamicTest(play.name, inThread(play::run)::get)).toList();
     }
@@ -84,7 +91,7 @@ class ScenariosTest {
         /** Only a mutex has a minimum hold. For other kinds, the rest of the scenario applies. */
         private final boolean isMutex;
         private final CountDownLatch lost = new CountDownLatch(1);
-        private Servers.Server own;
+        private Gateway own;
 
         Play(Scenario scenario) {
             this.scenario = scenario;
@@ -99,7 +106,7 @@ class ScenariosTest {
         }
 
         Void run() throws Exception {
-            own = has("restart") ? servers.proxy() : null;
+            own = has("restart") ? servers.gateway(mode) : null;
             if (scenario.refused != null) {
                 String message = assertThrows(IllegalArgumentException.class, this::hold).getMessage();
                 assertTrue(message.contains(scenario.refused.get("message")), message);
@@ -113,7 +120,7 @@ class ScenariosTest {
             assertEquals(has("abort"), Thread.interrupted());
             assertEquals(scenario.lost, lost.getCount() == 0);
             if (scenario.stays && isMutex) {
-                assertTrue(Json.number(proxy.ask("status", name), "remaining") > table.times.get("longLease"));
+                assertTrue(Json.number(gateway.ask("status", name), "remaining") > table.times.get("longLease"));
             } else {
                 rival.mutex(name, keys).acquire(PATIENCE).close();
             }
@@ -142,7 +149,7 @@ class ScenariosTest {
             }
             Future<Held> waiting = inThread(() -> lock.acquire(PATIENCE));
             if (has("fifo")) {
-                eventually("it is in the queue", () -> Json.number(proxy.ask("status", name), "queueLength") == 1);
+                eventually("it is in the queue", () -> Json.number(gateway.ask("status", name), "queueLength") == 1);
             }
             Thread.sleep(table.times.get("shortWait"));
             assertFalse(waiting.isDone());
@@ -157,7 +164,7 @@ class ScenariosTest {
             switch (scenario.ending) {
                 case "error" -> throw new ArithmeticException();
                 case "abort" -> Thread.currentThread().interrupt();
-                case "revoke" -> proxy.ask("revoke", name);
+                case "revoke" -> gateway.ask("revoke", name);
                 // A renewal between two deletions restores the key.
                 case "loss" -> eventually("the loss is noticed", () -> {
                     for (var node : servers.nodes) {
@@ -180,7 +187,7 @@ class ScenariosTest {
                 if (kind.admits != null) {
                     kind.admits.of(rival, key).acquire(PATIENCE).close();
                 }
-                assertEquals(has("note"), proxy.ask("status", key).toString().contains("\"a note\""));
+                assertEquals(has("note"), gateway.ask("status", key).toString().contains("\"a note\""));
             }
         }
     }

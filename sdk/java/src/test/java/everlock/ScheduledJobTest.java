@@ -61,12 +61,12 @@ class ScheduledJobTest {
         }
     }
 
-    @Test
-    void noPeriodIsSkipped() throws Exception {
+    @InBothModes
+    void noPeriodIsSkipped(Mode mode) throws Exception {
         // The times from each run to the next, in 24ths of the period.
         var stories = Map.of("short day", List.of(23), "delayed start", List.of(18), "repeated run", List.of(13, 13));
         try (var servers = new Servers(1)) {
-            var instances = List.of(servers.proxy().client(), servers.proxy().client());
+            var instances = List.of(servers.gateway(mode).client(), servers.gateway(mode).client());
             for (Everlock locks : instances) {
                 locks.mutex("first request").acquire().close();
             }
@@ -95,15 +95,15 @@ class ScheduledJobTest {
         assertFalse(recipe.runs(instances.get(1), name) && began.elapsed() < recipe.least * 0.99, "twice: " + name);
     }
 
-    @Test
-    void aJobRunsTwiceOnlyOnRequestOrAfterItsMinimumIsLost() throws Exception {
+    @InBothModes
+    void aJobRunsTwiceOnlyOnRequestOrAfterItsMinimumIsLost(Mode mode) throws Exception {
         try (var servers = new Servers(1, "--max-lease=10s")) {
-            var proxy = servers.proxy();
-            var instances = List.of(proxy.client(), servers.proxy().client());
+            var gateway = servers.gateway(mode);
+            var instances = List.of(gateway.client(), servers.gateway(mode).client());
             var recipes = recipes();
             for (Recipe recipe : recipes) {
                 runsOnce(recipe, instances, recipe.toString());
-                proxy.ask("revoke", recipe.toString());
+                gateway.ask("revoke", recipe.toString());
                 runsOnce(recipe, instances, recipe.toString());
             }
             servers.nodes.get(0).restart();

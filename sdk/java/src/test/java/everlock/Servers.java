@@ -31,12 +31,13 @@ import java.util.stream.Stream;
 final class Servers implements AutoCloseable {
     /** Only a failing test waits this long. */
     static final Duration PATIENCE = Duration.ofMinutes(1);
-    static final String PROGRAM = System.getenv().getOrDefault("EVERLOCK", "../../target/debug/everlock");
+    static final String PROGRAM = Clients.PROGRAM;
     static final String JAVA = System.getProperty("java.home") + "/bin/java";
     static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
 
     final List<Server> nodes = new ArrayList<>();
     private final List<String> flags = new ArrayList<>();
+    private final List<Gateway> gateways = new CopyOnWriteArrayList<>();
     private final List<Process> processes = new CopyOnWriteArrayList<>();
 
     Servers(int count, String... options) throws Exception {
@@ -58,10 +59,25 @@ final class Servers implements AutoCloseable {
     }
 
     Server proxy(String... options) throws Exception {
+        return proxyOf(flags, options);
+    }
+
+    /** A proxy with these flags for its nodes. */
+    Server proxyOf(List<String> nodeFlags, String... options) throws Exception {
         var server = new Server();
-        // No node is that slow, even on a busy machine.
-        return server.start(PROGRAM, "serve", "--node-timeout=10s", "--listen", server.address(),
-                flags, List.of(options));
+        return server.start(PROGRAM, "serve", "--node-timeout=" + Clients.NODE_TIMEOUT_SECONDS + "s",
+                "--listen", server.address(), nodeFlags, List.of(options));
+    }
+
+    Gateway gateway(Mode mode) throws Exception {
+        return gateway(mode, nodes, "");
+    }
+
+    /** A gateway to these nodes, each of whose URLs gets the query. */
+    Gateway gateway(Mode mode, List<Server> own, String query) throws Exception {
+        var gateway = new Gateway(this, mode, own, query);
+        gateways.add(gateway);
+        return gateway;
     }
 
     /** An H2 server from this class path. */
@@ -133,6 +149,7 @@ final class Servers implements AutoCloseable {
     @Override
     public void close() {
         processes.forEach(Process::destroyForcibly);
+        gateways.forEach(Gateway::cut);
     }
 
     /** It has a loopback address of its own, so no other program takes its port during a restart. */

@@ -14,6 +14,7 @@ import everlock.internal.Moment;
 import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -22,10 +23,10 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import net.javacrumbs.shedlock.support.LockException;
 import net.javacrumbs.shedlock.support.Utils;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.CsvSource;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.MethodSource;
 
 class ShedLockTest {
     private static LockConfiguration job(long mostSeconds, long leastSeconds) {
@@ -33,25 +34,29 @@ class ShedLockTest {
         return new LockConfiguration(Instant.now(), "job", most, Duration.ofSeconds(leastSeconds));
     }
 
+    static List<Arguments> faults() {
+        return Mode.with("early outage", "outage", "restart");
+    }
+
     /** ShedLock extends the lock after 15 s, so within each of these faults but the first. */
     @ParameterizedTest
-    @ValueSource(strings = {"early outage", "outage", "restart"})
-    void aRunningJobKeepsItsLock(String fault) throws Exception {
+    @MethodSource("faults")
+    void aRunningJobKeepsItsLock(Mode mode, String fault) throws Exception {
         var timer = Executors.newSingleThreadScheduledExecutor();
         try (var servers = new Servers(1, "--max-lease=15s")) {
-            var proxy = servers.proxy();
-            var other = servers.proxy();
+            var gateway = servers.gateway(mode);
+            var other = servers.gateway(mode);
             var rival = new EverlockLockProvider(other.client());
-            var provider = new KeepAliveLockProvider(new EverlockLockProvider(proxy.client()), timer);
+            var provider = new KeepAliveLockProvider(new EverlockLockProvider(gateway.client()), timer);
             SimpleLock lock = provider.lock(job(30, 0)).orElseThrow();
             Moment end = Moment.now().plus(35_000);
             Thread.sleep(fault.equals("early outage") ? 0 : 6_000);
             if (fault.equals("restart")) {
                 servers.nodes.get(0).restart();
             } else {
-                proxy.kill();
+                gateway.kill();
                 Thread.sleep(12_000);
-                proxy.restart();
+                gateway.restart();
             }
             Thread.sleep(end.left());
             assertTrue(rival.lock(job(30, 0)).isEmpty());
@@ -65,15 +70,15 @@ class ShedLockTest {
     }
 
     /** The validity ends in the outage, and the stored 30 s end in the pause that follows. */
-    @Test
-    void aRunningJobOutlivesASlowRestartFromTheAppendOnlyFile() throws Exception {
+    @InBothModes
+    void aRunningJobOutlivesASlowRestartFromTheAppendOnlyFile(Mode mode) throws Exception {
         var timer = Executors.newSingleThreadScheduledExecutor();
         try (var servers = new Servers(1, "--max-lease=15s")) {
             var node = servers.nodes.get(0);
             node.redis("CONFIG", "SET", "appendonly", "yes");
             eventually("the file exists", () -> node.redis("INFO").contains("aof_rewrite_in_progress:0"));
-            Lock rival = servers.proxy().client().mutex("job");
-            var provider = new KeepAliveLockProvider(new EverlockLockProvider(servers.proxy().client()), timer);
+            Lock rival = servers.gateway(mode).client().mutex("job");
+            var provider = new KeepAliveLockProvider(new EverlockLockProvider(servers.gateway(mode).client()), timer);
             SimpleLock lock = provider.lock(job(30, 0)).orElseThrow();
             Thread.sleep(5_000);
             node.kill();
@@ -87,19 +92,19 @@ class ShedLockTest {
         }
     }
 
-    @Test
-    void aLockThatWasForgottenAfterItsValidityIsNotTakenAgain() throws Exception {
+    @InBothModes
+    void aLockThatWasForgottenAfterItsValidityIsNotTakenAgain(Mode mode) throws Exception {
         try (var servers = new Servers(1, "--max-lease=5s")) {
-            var proxy = servers.proxy();
-            var provider = new EverlockLockProvider(proxy.client());
+            var gateway = servers.gateway(mode);
+            var provider = new EverlockLockProvider(gateway.client());
             provider.lock(job(8, 0)).orElseThrow().unlock();
             SimpleLock lock = provider.lock(job(3_600, 0)).orElseThrow();
-            Lock other = servers.proxy().client().mutex("other");
-            proxy.kill();
+            Lock other = servers.gateway(mode).client().mutex("other");
+            gateway.kill();
             Thread.sleep(5_000);
             servers.nodes.get(0).restart();
             eventually("the pause begins", () -> servers.nodes.get(0).redis("EXISTS", "everlock~marker").equals("1"));
-            proxy.restart();
+            gateway.restart();
             other.acquire().close();
             assertTrue(lock.extend(PATIENCE, Duration.ZERO).isEmpty());
             provider.lock(job(60, 0)).orElseThrow().unlock();
@@ -137,51 +142,57 @@ class ShedLockTest {
         }
     }
 
-    @Test
-    void anUnlockInAnOutageIsRepeated() throws Exception {
+    @InBothModes
+    void anUnlockInAnOutageIsRepeated(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            SimpleLock lock = new EverlockLockProvider(proxy.client()).lock(job(3_600, 0)).orElseThrow();
+            var gateway = servers.gateway(mode);
+            SimpleLock lock = new EverlockLockProvider(gateway.client()).lock(job(3_600, 0)).orElseThrow();
             assertEquals(Utils.getHostname() + " pid " + ProcessHandle.current().pid(),
-                    Json.text(proxy.ask("status", "job"), "note"));
-            proxy.kill();
+                    Json.text(gateway.ask("status", "job"), "note"));
+            gateway.kill();
             lock.unlock();
-            proxy.restart();
-            eventually("the job can run again", () -> !Json.flag(proxy.ask("status", "job"), "locked"));
+            gateway.restart();
+            eventually("the job can run again", () -> !Json.flag(gateway.ask("status", "job"), "locked"));
         }
     }
 
     /** pom.xml copies these libraries. */
+    static List<Arguments> oldVersions() {
+        return Mode.with("4.48.0", "5.16.0", "6.3.1");
+    }
+
     @ParameterizedTest
-    @ValueSource(strings = {"4.48.0", "5.16.0", "6.3.1"})
-    void oldLibrariesWork(String version) throws Exception {
+    @MethodSource("oldVersions")
+    void oldLibrariesWork(Mode mode, String version) throws Exception {
         try (var servers = new Servers(1)) {
             String path = "target/classes:target/test-classes:target/old/gson-2.9.1.jar:target/old/shedlock-core-"
                     + version + ".jar";
-            String url = servers.proxy().url();
-            assertEquals("2 [1, 2] skipped", Servers.run(Servers.java(), "-cp", path, getClass().getName(), url));
+            String url = servers.gateway(mode).url();
+            String useless = mode == Mode.PROXY ? url + "/none" : "redis://" + servers.new Server().address();
+            assertEquals("2 [1, 2] skipped", Servers.run(Servers.java(), mode.javaOptions(), "-cp", path,
+                    getClass().getName(), url, useless));
         }
     }
 
     public static void main(String[] urls) throws InterruptedException {
-        Everlock locks = Everlock.builder().urls(urls).build();
+        Everlock locks = Clients.builder(urls[0]).build();
         System.out.print(locks.mutex("a", "b").acquire().tokens().size() + " ");
         System.out.print(locks.semaphore("c", 2).take(2).acquire().permits());
         SimpleLock lock = new EverlockLockProvider(locks).lock(job(60, 0)).orElseThrow();
         lock.extend(Duration.ofHours(1), Duration.ZERO).orElseThrow().unlock();
         try {
-            new EverlockLockProvider(Everlock.builder().urls(urls[0] + "/none").build()).lock(job(60, 0));
+            new EverlockLockProvider(Clients.builder(urls[1]).build()).lock(job(60, 0));
         } catch (LockException e) {
             System.out.print(" skipped");
         }
     }
 
-    @Test
-    void theLockFollowsBothTimes() throws Exception {
+    @InBothModes
+    void theLockFollowsBothTimes(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Callable<Double> hours = () -> Json.number(proxy.ask("status", "job"), "remaining") / 3_600_000.0;
-            Everlock locks = proxy.client();
+            var gateway = servers.gateway(mode);
+            Callable<Double> hours = () -> Json.number(gateway.ask("status", "job"), "remaining") / 3_600_000.0;
+            Everlock locks = gateway.client();
             var provider = new EverlockLockProvider(locks);
             provider.lock(job(3_600, 0)).orElseThrow().unlock();
             SimpleLock overrun = provider.lock(job(12, 0)).orElseThrow();
@@ -194,7 +205,7 @@ class ShedLockTest {
             lock.unlock();
             assertEquals(2, hours.call(), 0.1);
             assertTrue(provider.lock(job(60, 0)).isEmpty());
-            proxy.kill();
+            gateway.kill();
             assertThrows(LockException.class, () -> provider.lock(job(60, 0)));
             locks.close();
         }

@@ -11,26 +11,27 @@ import net.javacrumbs.shedlock.core.LockConfiguration;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.CsvSource;
 
 @Execution(ExecutionMode.SAME_THREAD)
 class ShutdownTest {
     @ParameterizedTest
-    @ValueSource(strings = {"provider", "client"})
-    void closingInAShutdownHookLogsEachRunningJobOnceAndKeepsItsLock(String closed) throws Exception {
+    @CsvSource({"PROXY, provider", "PROXY, client", "DIRECT, provider", "DIRECT, client"})
+    void closingInAShutdownHookLogsEachRunningJobOnceAndKeepsItsLock(Mode mode, String closed) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            var command = Servers.command(Servers.java(), getClass().getName(), proxy.url(), closed);
+            var gateway = servers.gateway(mode);
+            var command = Servers.command(Servers.java(), mode.javaOptions(), getClass().getName(),
+                    gateway.url(), closed);
             List<String> log = servers.spawn(command.redirectErrorStream(true)).inputReader().lines().toList();
             List<String> warnings = log.stream().filter(line -> line.contains("at shutdown")).toList();
             assertLinesMatch(List.of(".*\"running\" of .* up to 3\\d{3} s.*await-termination.*"), warnings,
                     String.join("\n", log));
-            assertTrue(proxy.client().status("running").isLocked());
+            assertTrue(gateway.client().status("running").isLocked());
         }
     }
 
     public static void main(String[] arguments) {
-        Everlock locks = Everlock.builder().urls(arguments[0]).build();
+        Everlock locks = Clients.builder(arguments[0]).build();
         var provider = new EverlockLockProvider(locks);
         Duration hour = Duration.ofHours(1);
         provider.lock(new LockConfiguration(Instant.now(), "finished", hour, hour)).orElseThrow().unlock();

@@ -11,12 +11,11 @@ import java.nio.file.Path;
 import java.util.List;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.CsvSource;
 
 /**
  * Runs the README's recipes for an application with its own client in Spring Boot. scripts/check-frameworks starts it,
@@ -45,8 +44,9 @@ class SpringBootCheck {
                 @Configuration class Beans { %s }
                 @Service @Profile("job") class Jobs { @Autowired Runnable report; %s }
                 %s""".formatted(
-                Readme.block("LockProvider lockProvider")
-                        .replace("\"http://127.0.0.1:8080\"", "System.getProperty(\"url\")"),
+                Readme.withUrls(Readme.block("LockProvider lockProvider"), "Everlock.builder()"
+                        + ".urls(System.getProperty(\"url\")).nodeTimeout(Boolean.getBoolean(\"direct\") "
+                        + "? java.time.Duration.ofSeconds(" + Clients.NODE_TIMEOUT_SECONDS + ") : null)"),
                 Readme.block("@Scheduled").replace("0 0 3 ", "* * * "),
                 Readme.block("class Deposits"));
         classPath = classes + ":" + BootLibraries.without("spring-integration");
@@ -55,10 +55,10 @@ class SpringBootCheck {
                 "-d", classes.toString(), recipes.toString(), "spring-boot/Shop.java"));
     }
 
-    @Test
-    void aLockAroundTheTransactionKeepsAllIncrements() throws Exception {
+    @InBothModes
+    void aLockAroundTheTransactionKeepsAllIncrements(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            assertEquals(0, start(servers, servers.proxy(), "deposits", "").waitFor(), log());
+            assertEquals(0, start(mode, servers, servers.gateway(mode), "deposits", "").waitFor(), log());
             List<String> results = log().lines().filter(line -> line.startsWith("lock ")).toList();
             System.out.println(results);
             assertLinesMatch(List.of("lock inside: 1?\\d?\\d", "lock around: 200", "lock nested: refused"), results);
@@ -66,36 +66,39 @@ class SpringBootCheck {
     }
 
     @ParameterizedTest
-    @ValueSource(booleans = {true, false})
-    void withTheSettingsAJobFinishesAfterSigterm(boolean virtual) throws Exception {
-        LockStatus lock = terminateJob(Readme.block("await-termination") + "spring.threads.virtual.enabled=" + virtual);
+    @CsvSource({"PROXY, true", "PROXY, false", "DIRECT, true", "DIRECT, false"})
+    void withTheSettingsAJobFinishesAfterSigterm(Mode mode, boolean virtual) throws Exception {
+        LockStatus lock = terminateJob(mode,
+                Readme.block("await-termination") + "spring.threads.virtual.enabled=" + virtual);
         assertEquals(virtual, log().contains("VirtualThread"), log());
         assertTrue(log().contains("the job ends") && !log().contains(WARNING), log());
         assertTrue(lock.isFinished() && lock.remaining().orElseThrow().toMinutes() <= 60, lock.toString());
     }
 
-    @Test
-    void withoutTheSettingsTheLockIsLogged() throws Exception {
-        LockStatus lock = terminateJob("spring.threads.virtual.enabled=true");
+    @InBothModes
+    void withoutTheSettingsTheLockIsLogged(Mode mode) throws Exception {
+        LockStatus lock = terminateJob(mode, "spring.threads.virtual.enabled=true");
         assertTrue(!lock.isFinished() && lock.remaining().orElseThrow().toMinutes() > 60, lock.toString());
         assertTrue(log().lines().anyMatch(line -> line.contains("nightly-report") && line.contains(WARNING)), log());
     }
 
-    private LockStatus terminateJob(String settings) throws Exception {
+    private LockStatus terminateJob(Mode mode, String settings) throws Exception {
         try (var servers = new Servers(1)) {
-            var proxy = servers.proxy();
-            Process shop = start(servers, proxy, "job", settings);
+            var gateway = servers.gateway(mode);
+            Process shop = start(mode, servers, gateway, "job", settings);
             eventually("the job begins", () -> !shop.isAlive() || log().contains("the job begins"));
             shop.destroy();
             assertEquals(143, shop.waitFor(), log());
-            return proxy.client().status("nightly-report");
+            return gateway.client().status("nightly-report");
         }
     }
 
-    private Process start(Servers servers, Servers.Server proxy, String profile, String settings) throws IOException {
+    private Process start(Mode mode, Servers servers, Gateway gateway, String profile, String settings)
+            throws IOException {
         Files.writeString(folder.resolve("application.properties"), settings);
         var command = Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1", "-cp",
-                folder + ":" + classPath, "-Durl=" + proxy.url(), "shop.Shop", "--spring.profiles.active=" + profile);
+                folder + ":" + classPath, mode.javaOptions(), "-Ddirect=" + (mode == Mode.DIRECT),
+                "-Durl=" + gateway.url(), "shop.Shop", "--spring.profiles.active=" + profile);
         return servers.spawn(command.redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()));
     }
 

@@ -10,30 +10,38 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.stream.Stream;
 import javax.tools.ToolProvider;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
+import org.junit.jupiter.params.BeforeParameterizedClassInvocation;
+import org.junit.jupiter.params.Parameter;
+import org.junit.jupiter.params.ParameterizedClass;
+import org.junit.jupiter.params.provider.EnumSource;
 
 /**
  * Counts balances under {@link Locked} with JPA and PostgreSQL. One process plays all scenarios of spring-boot/ledger,
  * and the tests read its results. scripts/check-frameworks starts it, and sets the properties.
  */
 @Isolated
+@ParameterizedClass
+@EnumSource(Mode.class)
 class SpringLedgerCheck {
     private static boolean hasSpring7;
     private static String log;
 
-    @BeforeAll
-    static void play(@TempDir Path classes, @TempDir Path data) throws Exception {
+    @Parameter
+    Mode mode;
+
+    @BeforeParameterizedClassInvocation
+    static void play(Mode mode, @TempDir Path classes, @TempDir Path data) throws Exception {
         hasSpring7 = !BootLibraries.ofLedger().contains("spring-context-6");
         compile(classes);
         try (var servers = new Servers(1)) {
             var database = servers.postgres(data);
             Path output = classes.resolve("log");
             Process ledger = servers.spawn(Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1",
-                    "-XX:+UseSerialGC", "-cp", classes + ":" + BootLibraries.ofLedger(), "ledger.Ledger",
-                    "--everlock.urls=" + servers.proxy().url(), "--everlock.lease=1m",
+                    "-XX:+UseSerialGC", mode.javaOptions(), "-cp", classes + ":" + BootLibraries.ofLedger(),
+                    "ledger.Ledger", servers.gateway(mode).arguments(), "--everlock.lease=1m",
                     "--server.address=127.0.0.1", "--server.port=0", "--spring.jpa.hibernate.ddl-auto=create",
                     "--spring.datasource.url=jdbc:postgresql://" + database.address() + "/postgres?user=postgres",
                     "--spring.datasource.hikari.maximum-pool-size=20")

@@ -63,10 +63,10 @@ class SpringLocksCheck {
                 addition.toString(), "spring-boot/Bank.java", "spring-boot/Kiosk.java"));
     }
 
-    @Test
-    void twoInstancesLoseNoTransferUnlessTheLockIsMissing() throws Exception {
+    @InBothModes
+    void twoInstancesLoseNoTransferUnlessTheLockIsMissing(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            List<Instance> banks = startBanks(servers);
+            List<Instance> banks = startBanks(mode, servers);
             Instance first = banks.get(0);
             first.ask("update CREATE TABLE customers (id BIGINT PRIMARY KEY, checking BIGINT, savings BIGINT)");
             for (String way : List.of("locked", "nested", "unlocked")) {
@@ -80,11 +80,11 @@ class SpringLocksCheck {
         }
     }
 
-    @Test
-    void theLeaderHandsOverAfterARevocationAndAfterAKill() throws Exception {
+    @InBothModes
+    void theLeaderHandsOverAfterARevocationAndAfterAKill(Mode mode) throws Exception {
         try (var servers = new Servers(3)) {
-            List<Instance> banks = startBanks(servers);
-            var operator = servers.proxy();
+            List<Instance> banks = startBanks(mode, servers);
+            var operator = servers.gateway(mode);
             Instance first = awaitLeader(banks, 0);
             Instance second = first;
             // The former leader is a candidate again, and may win.
@@ -107,39 +107,39 @@ class SpringLocksCheck {
         }
     }
 
-    @Test
-    void anApplicationWithoutUrlsGetsNoBean() throws Exception {
+    @InBothModes
+    void anApplicationWithoutUrlsGetsNoBean(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            var kiosk = startKiosk(servers, "--everlock.prefix=ignored", "--everlock.lease=5s");
+            var kiosk = startKiosk(mode, servers, "--everlock.prefix=ignored", "--everlock.lease=5s");
             assertEquals(0, kiosk.process.waitFor(), kiosk.log());
             assertEquals(List.of("clients 0", "class Till", "locked true"), kiosk.lines("kiosk "));
         }
     }
 
-    @Test
-    void anUnknownPropertyStopsAnApplicationThatUsesNoBeanUntilItIsRenamed() throws Exception {
+    @InBothModes
+    void anUnknownPropertyStopsAnApplicationThatUsesNoBeanUntilItIsRenamed(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            String urls = "--everlock.urls=" + servers.proxy().url();
-            var kiosk = startKiosk(servers, urls, "--everlock.timeout=5s");
+            List<String> urls = servers.gateway(mode).arguments();
+            var kiosk = startKiosk(mode, servers, urls, "--everlock.timeout=5s");
             assertNotEquals(0, kiosk.process.waitFor());
             assertTrue(kiosk.log().contains("everlock.timeout"), kiosk.log());
 
-            kiosk = startKiosk(servers, urls, "--kiosk.timeout=5s");
+            kiosk = startKiosk(mode, servers, urls, "--kiosk.timeout=5s");
             assertEquals(0, kiosk.process.waitFor(), kiosk.log());
             assertEquals(List.of("clients 1", "class Till", "locked true"), kiosk.lines("kiosk "));
         }
     }
 
-    @Test
-    void aLockedMethodNeedsNoTransactionsButAClient() throws Exception {
+    @InBothModes
+    void aLockedMethodNeedsNoTransactionsButAClient(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
             String safe = "--spring.profiles.active=safe";
-            String urls = "--everlock.urls=" + servers.proxy().url();
-            var kiosk = startKiosk(servers, safe, urls);
+            List<String> urls = servers.gateway(mode).arguments();
+            var kiosk = startKiosk(mode, servers, safe, urls);
             assertEquals(0, kiosk.process.waitFor(), kiosk.log());
             assertEquals("safe true", kiosk.lines("kiosk ").get(0));
 
-            kiosk = startKiosk(servers, safe, urls, "--spring.boot.enableautoconfiguration=false");
+            kiosk = startKiosk(mode, servers, safe, urls, "--spring.boot.enableautoconfiguration=false");
             assertNotEquals(0, kiosk.process.waitFor());
             assertTrue(kiosk.log().contains("kiosk.Safe.open can't take its lock: there is no Everlock"), kiosk.log());
         }
@@ -148,8 +148,9 @@ class SpringLocksCheck {
     @Test
     void aWrongPropertyStopsEvenALazyApplicationAndStaysSecret() throws Exception {
         try (var servers = new Servers(1)) {
-            var kiosk = startKiosk(servers, "--everlock.urls=http://127.0.0.1:1", "--everlock.api-key=s3cret key",
-                    "--spring.main.lazy-initialization=true", "--spring.profiles.active=safe");
+            var kiosk = startKiosk(Mode.PROXY, servers, "--everlock.urls=http://127.0.0.1:1",
+                    "--everlock.api-key=s3cret key", "--spring.main.lazy-initialization=true",
+                    "--spring.profiles.active=safe");
             assertNotEquals(0, kiosk.process.waitFor());
             assertTrue(kiosk.log().contains("the property everlock.api-key is wrong"), kiosk.log());
             assertFalse(kiosk.log().contains("s3cret"), kiosk.log());
@@ -161,28 +162,30 @@ class SpringLocksCheck {
         return banks.get(banks.get(0).leadsAfter(lastToken) ? 0 : 1);
     }
 
-    /** Each has a proxy of its own, and they share a database server. */
-    private List<Instance> startBanks(Servers servers) throws Exception {
+    /** Each has a gateway of its own, and they share a database server. */
+    private List<Instance> startBanks(Mode mode, Servers servers) throws Exception {
         var database = servers.database(BootLibraries.without());
-        var banks = List.of(startBank(servers, database), startBank(servers, database));
+        var banks = List.of(startBank(mode, servers, database), startBank(mode, servers, database));
         for (Instance bank : banks) {
             assertEquals("ready", bank.answer(0));
         }
         return banks;
     }
 
-    private Instance startBank(Servers servers, Servers.Server database) throws Exception {
+    private Instance startBank(Mode mode, Servers servers, Servers.Server database) throws Exception {
         Path settings = Files.writeString(Files.createTempFile(folder, "bank", ".properties"),
-                Readme.block("everlock.urls=").replace("http://127.0.0.1:8080", servers.proxy().url()));
-        return new Instance(servers, BootLibraries.without(), "bank.Bank", "--spring.config.location=" + settings,
+                Readme.block("everlock.urls=").replaceAll("(?m)^everlock\\.urls=.*", "")
+                        + String.join("\n", servers.gateway(mode).properties()));
+        return new Instance(servers, BootLibraries.without(), mode.javaOptions(), "bank.Bank",
+                "--spring.config.location=" + settings,
                 "--spring.datasource.url=jdbc:h2:tcp://" + database.address()
                         + "/mem:bank;DB_CLOSE_DELAY=-1;LOCK_TIMEOUT=60000",
                 "--spring.datasource.hikari.connection-timeout=120000");
     }
 
-    private Instance startKiosk(Servers servers, String... options) throws Exception {
-        return new Instance(servers, BootLibraries.without(EXTRAS), "-Durl=" + servers.proxy().url(), "kiosk.Kiosk",
-                List.of(options));
+    private Instance startKiosk(Mode mode, Servers servers, Object... options) throws Exception {
+        return new Instance(servers, BootLibraries.without(EXTRAS), mode.javaOptions(),
+                "-Durl=" + servers.gateway(mode).url(), "kiosk.Kiosk", Servers.command(options).command());
     }
 
     /** One process of an application. */

@@ -20,12 +20,12 @@ import java.util.Set;
 import java.util.stream.Collectors;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
-import org.junit.jupiter.params.provider.ValueSource;
+import org.junit.jupiter.params.provider.Arguments;
+import org.junit.jupiter.params.provider.MethodSource;
 
 /** Runs the meters and a hook bean in Spring Boot. scripts/check-frameworks starts it, and sets the properties. */
 @Execution(ExecutionMode.SAME_THREAD)
@@ -46,11 +46,15 @@ class SpringMetersCheck {
                 "-proc:none", "-d", classes.toString(), "spring-boot/Depot.java"));
     }
 
+    static List<Arguments> options() {
+        return Mode.with("--spring.main.lazy-initialization=true", "--spring.profiles.active=own-client");
+    }
+
     @ParameterizedTest
-    @ValueSource(strings = {"--spring.main.lazy-initialization=true", "--spring.profiles.active=own-client"})
-    void theActuatorShowsTheTimers(String option) throws Exception {
+    @MethodSource("options")
+    void theActuatorShowsTheTimers(Mode mode, String option) throws Exception {
         try (var servers = new Servers(1)) {
-            start(servers, BootLibraries.ofDepot(), option, "--server.address=127.0.0.1", "--server.port=0",
+            start(mode, servers, BootLibraries.ofDepot(), option, "--server.address=127.0.0.1", "--server.port=0",
                     "--management.endpoints.web.exposure.include=metrics");
             assertEquals(EVENTS, lines("depot event "));
             assertEquals(Map.of("outcome", Set.of("acquired", "refused"), "reason", Set.of("none", "contended")),
@@ -67,18 +71,18 @@ class SpringMetersCheck {
         }
     }
 
-    @Test
-    void anApplicationWithoutMicrometerStartsAndHasItsHook() throws Exception {
+    @InBothModes
+    void anApplicationWithoutMicrometerStartsAndHasItsHook(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Process depot = start(servers, BootLibraries.without("micrometer", "spring-integration"));
+            Process depot = start(mode, servers, BootLibraries.without("micrometer", "spring-integration"));
             assertEquals(0, depot.waitFor(), log());
             assertEquals(EVENTS, lines("depot event "));
         }
     }
 
-    private Process start(Servers servers, String libraries, String... options) throws Exception {
-        var command = Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1", "-cp",
-                classes + ":" + libraries, "depot.Depot", "--everlock.urls=" + servers.proxy().url(), List.of(options));
+    private Process start(Mode mode, Servers servers, String libraries, String... options) throws Exception {
+        var command = Servers.command(Servers.JAVA, "-XX:TieredStopAtLevel=1", mode.javaOptions(), "-cp",
+                classes + ":" + libraries, "depot.Depot", servers.gateway(mode).arguments(), List.of(options));
         Process depot = servers.spawn(command.redirectErrorStream(true).redirectOutput(folder.resolve("log").toFile()));
         eventually("it has taken its locks", () -> !depot.isAlive() || log().contains("depot port "));
         assertTrue(log().contains("depot port "), log());

@@ -64,12 +64,13 @@ class SpringStartTest {
     }
 
     @ParameterizedTest
-    @CsvSource({"4m, 120000, 240000", "PT4M, 120000, 240000", "240000, 120000, 240000", "240S, 120000, 240000",
-        "'', 20000, 30000"})
-    void aLockedMethodGetsTheLeaseOfTheProperty(String lease, long above, long most) throws Exception {
+    @CsvSource({"PROXY, 4m, 120000, 240000", "PROXY, PT4M, 120000, 240000", "PROXY, 240000, 120000, 240000",
+        "PROXY, 240S, 120000, 240000", "PROXY, '', 20000, 30000",
+        "DIRECT, 4m, 120000, 240000", "DIRECT, '', 20000, 30000"})
+    void aLockedMethodGetsTheLeaseOfTheProperty(Mode mode, String lease, long above, long most) throws Exception {
         try (var servers = new Servers(1)) {
             context.registerBean(Reader.class);
-            start("everlock.urls=" + servers.proxy().url() + " everlock.lease=" + lease);
+            start(String.join(" ", servers.gateway(mode).properties()) + " everlock.lease=" + lease);
             long left = context.getBean(Reader.class).millisLeft(context.getBean(Everlock.class));
             assertTrue(above < left && left <= most, left + " ms");
         }
@@ -103,10 +104,10 @@ class SpringStartTest {
         start(URLS + " shop.wait=5000 shop.limit=10M");
     }
 
-    @Test
-    void theListOfUrlsMayEndWithAComma() throws Exception {
+    @InBothModes
+    void theListOfUrlsMayEndWithAComma(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            start("everlock.urls=" + servers.proxy().url() + ",");
+            start(String.join(" ", servers.gateway(mode).properties().reversed()) + ",");
             assertFalse(context.getBean(Everlock.class).status("a").isLocked());
         }
     }
@@ -129,8 +130,8 @@ class SpringStartTest {
     @CsvSource(delimiter = '|', value = {
         "everlock.urls=                                  | everlock.urls is wrong: it is empty",
         "everlock.urls=,                                 | everlock.urls is wrong: it is empty",
-        "everlock.urls=redis://:s3cret@127.0.0.1         | everlock.urls is wrong: urls takes http",
-        "everlock.urls=http://user:s3cret@127.0.0.1      | everlock.urls is wrong: urls takes http",
+        "everlock.urls=ftp://:s3cret@127.0.0.1           | everlock.urls is wrong: urls takes URLs of Redis",
+        "everlock.urls=http://user:s3cret@127.0.0.1      | everlock.urls is wrong: urls takes URLs of Redis",
         "everlock.urls[1]=http://s3cret                  | everlock.urls is wrong: Spring Boot can't read it",
         URLS + " everlock.api-key=s3cretä                | everlock.api-key is wrong: apiKey must have only",
         URLS + " everlock.api-key=s3cret${MISSING}       | everlock.api-key is wrong: it has a placeholder",

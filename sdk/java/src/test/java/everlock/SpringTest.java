@@ -15,7 +15,6 @@ import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
-import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.api.parallel.Isolated;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
@@ -27,12 +26,14 @@ import org.springframework.scheduling.annotation.Scheduled;
 /** The start of three applications takes all CPUs, so it runs alone. */
 @Isolated
 class SpringTest {
-    @Test
-    void threeInstancesRunAJobOnceInEachPeriodWhileANodeRestarts(@TempDir Path folder) throws Exception {
+    @InBothModes
+    void threeInstancesRunAJobOnceInEachPeriodWhileANodeRestarts(Mode mode, @TempDir Path folder)
+            throws Exception {
         Path log = Files.createFile(folder.resolve("log"));
         try (var servers = new Servers(3)) {
             for (int i = 0; i < 3; i++) {
-                var command = Servers.command(Servers.java(), "-Durl=" + servers.proxy().url(), Jobs.class.getName());
+                var command = Servers.command(Servers.java(), mode.javaOptions(),
+                        "-Durl=" + servers.gateway(mode).url(), Jobs.class.getName());
                 servers.spawn(command.redirectOutput(ProcessBuilder.Redirect.appendTo(log.toFile())));
             }
             eventually("all have started", () -> Collections.frequency(Files.readAllLines(log), "ready") == 3);
@@ -66,7 +67,7 @@ class SpringTest {
 
         @Bean
         LockProvider lockProvider() {
-            return new EverlockLockProvider(Everlock.builder().urls(System.getProperty("url")).build());
+            return new EverlockLockProvider(Clients.builder(System.getProperty("url")).build());
         }
     }
 

@@ -8,20 +8,20 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.util.List;
 import java.util.Optional;
-import org.junit.jupiter.api.Test;
 
 /** The states that only real servers have. {@link ParityTest} has the others. */
 class StatusTest {
-    @Test
-    void waitersAndRevocationsShowWithADeadNodeAndADeadProxy() throws Exception {
+    @InBothModes
+    void waitersAndRevocationsShowWithADeadNodeAndADeadProxy(Mode mode) throws Exception {
         try (var servers = new Servers(3)) {
-            var proxy = servers.proxy();
-            var dead = servers.proxy();
+            var gateway = servers.gateway(mode);
+            var dead = servers.gateway(mode);
             dead.kill();
             servers.nodes.get(0).kill();
-            Everlock observer = Everlock.builder().urls(dead.url(), proxy.url()).build();
-            Everlock locks = proxy.client();
+            Everlock observer = gateway.clientAfter(dead);
+            Everlock locks = gateway.client();
             Held held = locks.mutex("a").acquire();
             Held reader = locks.readLock("b").acquire();
             var waiter = inThread(locks.mutex("a").fifo().lease(PATIENCE)::acquire);
@@ -33,19 +33,19 @@ class StatusTest {
             writer.get().close();
             waiter.get();
             assertFalse(observer.status("a").isRevoked());
-            proxy.ask("revoke", "a");
+            gateway.ask("revoke", "a");
             assertTrue(observer.status("a").isRevoked());
-            proxy.kill();
+            gateway.kill();
             assertThrows(UnavailableException.class, () -> observer.status("a"));
             assertThrows(IllegalArgumentException.class, () -> observer.status(null));
         }
     }
 
-    @Test
-    void thePauseShows() throws Exception {
+    @InBothModes
+    void thePauseShows(Mode mode) throws Exception {
         try (var servers = new Servers(0)) {
-            var proxy = servers.proxy("--node=redis://" + servers.redis().address() + "?init=30s");
-            LockStatus status = proxy.client().status("a");
+            var gateway = servers.gateway(mode, List.of(servers.redis()), "?init=30s");
+            LockStatus status = gateway.client().status("a");
             assertFalse(status.isLocked());
             long seconds = status.pausedFor().orElseThrow().toSeconds();
             assertTrue(0 < seconds && seconds < 60, status.toString());
@@ -53,10 +53,10 @@ class StatusTest {
         }
     }
 
-    @Test
-    void leftoversShow() throws Exception {
+    @InBothModes
+    void leftoversShow(Mode mode) throws Exception {
         try (var servers = new Servers(3)) {
-            Everlock locks = servers.proxy().client();
+            Everlock locks = servers.gateway(mode).client();
             Held held = locks.mutex("a").acquire();
             var first = servers.nodes.get(0);
             eventually("the node has the key", () -> !first.redis("KEYS", "Evermind:*a").isEmpty());

@@ -18,33 +18,21 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.util.List;
 import java.util.UUID;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
 /** What the reentrant locks do beyond the calls that {@link RedissonTest} compares. */
 class ThreadLockTest {
-    private static Servers servers;
-    private static Servers.Server proxy;
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(1, "--max-lease=12h");
 
     private final String name = UUID.randomUUID().toString();
 
-    @BeforeAll
-    static void start() throws Exception {
-        servers = new Servers(1, "--max-lease=12h");
-        proxy = servers.proxy();
-    }
-
-    @AfterAll
-    static void stop() {
-        servers.close();
-    }
-
     static List<Named<Everlock>> clients() {
-        return List.of(Named.of("proxy", proxy.client()), Named.of("double", new FakeEverlock().client()));
+        return SHARED.clients();
     }
 
     @ParameterizedTest
@@ -98,12 +86,13 @@ class ThreadLockTest {
     }
 
     /** The lease is so long that the thread would wait for its own revoked lock unless it released that. */
-    @Test
-    void aRevokedLockIsForgottenWithAWarning() throws Exception {
-        ThreadLock lock = proxy.client().mutex(name).lease(ofHours(1)).asThreadLock();
+    @InBothModes
+    void aRevokedLockIsForgottenWithAWarning(Mode mode) throws Exception {
+        var gateway = SHARED.gateway(mode);
+        ThreadLock lock = gateway.client().mutex(name).lease(ofHours(1)).asThreadLock();
         lock.lock();
         long first = lock.token();
-        proxy.ask("revoke", name);
+        gateway.ask("revoke", name);
         var error = assertThrows(IllegalMonitorStateException.class, () -> lock.setTimeLimit(ofHours(2)));
         assertInstanceOf(LockLostException.class, error.getCause());
         assertEquals(0, lock.getHoldCount());
@@ -172,16 +161,17 @@ class ThreadLockTest {
         assertTrue(kept.isHeldByCurrentThread());
     }
 
-    @Test
-    void itHasTheSettingsOfItsMutex() throws Exception {
-        Everlock locks = Everlock.builder().urls(proxy.url()).prefix("staging").build();
+    @InBothModes
+    void itHasTheSettingsOfItsMutex(Mode mode) throws Exception {
+        var gateway = SHARED.gateway(mode);
+        Everlock locks = gateway.builder().prefix("staging").build();
         ThreadLock lock = locks.mutex(name, name + "2").note("import").asThreadLock();
         assertEquals(name, lock.getName());
         Held second = locks.mutex(name + "2").acquire();
         assertTrue(lock.isLocked());
         second.close();
         lock.lock();
-        assertEquals("import", proxy.client().status("staging:" + name).note().orElseThrow());
+        assertEquals("import", gateway.client().status("staging:" + name).note().orElseThrow());
         lock.unlock();
         assertThrows(IllegalArgumentException.class, locks.readLock(name)::asThreadLock);
         assertThrows(IllegalArgumentException.class, locks.semaphore(name, 2)::asThreadLock);

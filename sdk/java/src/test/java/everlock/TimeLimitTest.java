@@ -18,10 +18,9 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReferenceArray;
-import org.junit.jupiter.api.AfterAll;
-import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Named;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
@@ -29,22 +28,11 @@ import org.junit.jupiter.params.provider.ValueSource;
 
 /** The time limit, in the cases that testing/scenarios does not have. Each test has names of its own. */
 class TimeLimitTest {
-    private static Servers shared;
-    private static Servers.Server proxy;
-
-    @BeforeAll
-    static void start() throws Exception {
-        shared = new Servers(1, "--max-lease=12h");
-        proxy = shared.proxy();
-    }
-
-    @AfterAll
-    static void stop() {
-        shared.close();
-    }
+    @RegisterExtension
+    static final SharedServers SHARED = new SharedServers(1, "--max-lease=12h");
 
     static List<Named<Everlock>> clients() {
-        return List.of(Named.of("proxy", proxy.client()), Named.of("double", new FakeEverlock().client()));
+        return SHARED.clients();
     }
 
     @ParameterizedTest
@@ -108,11 +96,11 @@ class TimeLimitTest {
     }
 
     /** A renewal that is executed late leaves such a key. testing/scenarios has a real stall, also for other kinds. */
-    @Test
-    void aKeyThatOutlastsTheLimitIsReleasedThen() throws Exception {
+    @InBothModes
+    void aKeyThatOutlastsTheLimitIsReleasedThen(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            Everlock client = servers.proxy().client();
-            Servers.Server node = servers.nodes.get(0);
+            Everlock client = servers.gateway(mode).client();
+            var node = servers.nodes.get(0);
             client.mutex("first").acquire(PATIENCE).close();
             var numbers = new AtomicInteger();
             Servers.together(3, () -> {
@@ -131,16 +119,16 @@ class TimeLimitTest {
         }
     }
 
-    /** Without its proxy, a call that sent a request would be unavailable. */
-    @Test
-    void aBadLimitSendsNothing() throws Exception {
-        Servers.Server own = shared.proxy();
+    /** Without its gateway, a call that sent a request would be unavailable. */
+    @InBothModes
+    void aBadLimitSendsNothing(Mode mode) throws Exception {
+        var own = SHARED.servers(mode).gateway(mode);
         for (Everlock client : List.of(new FakeEverlock().client(), own.client())) {
             Lock lock = client.mutex("bad").lease(ofHours(1));
             Held plain = lock.acquire();
             Held bounded = client.mutex("bounded").lease(ofHours(1)).maxHold(ofHours(1)).acquire();
             Held kept = client.mutex("kept").lease(ofHours(1)).minHold(ofHours(1)).acquire();
-            if (client.service() instanceof RequestService) {
+            if (!(client.service() instanceof FakeService)) {
                 own.kill();
             }
             for (Duration time : new Duration[] {Duration.ZERO, ofSeconds(-1), ofMillis(9), null}) {
@@ -162,29 +150,41 @@ class TimeLimitTest {
     void itWorksWithALowMaximumLease(String hidden) throws Exception {
         try (var servers = new Servers(1, "--max-lease=8s");
                 var relay = new Relay(servers.proxy().url(), hidden, "other")) {
-            Everlock client = relay.client();
-            Held above = client.mutex("a").timeLimit(ofSeconds(9)).acquire(PATIENCE);
-            Held below = client.mutex("b").timeLimit(ofSeconds(7)).acquire(PATIENCE);
-            below.setTimeLimit(ofSeconds(11));
-            awaitLimit(above);
-            awaitLimit(below);
+            outlastTheMaximumLease(relay.client());
         }
     }
 
     @Test
-    void itIsMovedOnAnotherProxyAndInAnOutage() throws Exception {
-        Servers.Server first = shared.proxy();
-        Servers.Server second = shared.proxy();
-        Everlock client = Everlock.builder().urls(first.url(), second.url()).build();
+    void itWorksDirectlyWithALowMaximumLease() throws Exception {
+        try (var servers = new Servers(1, "--max-lease=8s")) {
+            outlastTheMaximumLease(servers.gateway(Mode.DIRECT).client());
+        }
+    }
+
+    private static void outlastTheMaximumLease(Everlock client) throws Exception {
+        Held above = client.mutex("a").timeLimit(ofSeconds(9)).acquire(PATIENCE);
+        Held below = client.mutex("b").timeLimit(ofSeconds(7)).acquire(PATIENCE);
+        below.setTimeLimit(ofSeconds(11));
+        awaitLimit(above);
+        awaitLimit(below);
+    }
+
+    @InBothModes
+    void itIsMovedOnAnotherProxyAndInAnOutage(Mode mode) throws Exception {
+        var servers = SHARED.servers(mode);
+        var first = servers.gateway(mode);
+        var second = servers.gateway(mode);
+        Everlock client = second.clientAfter(first);
         Held held = client.mutex("outage").lease(ofHours(1)).timeLimit(ofMinutes(1)).acquire(PATIENCE);
         first.kill();
         held.setTimeLimit(ofMinutes(2));
         second.kill();
         assertThrows(UnavailableException.class, () -> held.setTimeLimit(ofHours(1)));
-        first.restart();
+        var revived = mode == Mode.PROXY ? first : second;
+        revived.restart();
         eventually("a renewal follows the new limit", () -> held.remaining().toMinutes() > 2);
 
-        first.ask("revoke", "outage");
+        revived.ask("revoke", "outage");
         assertFalse(assertThrows(LockLostException.class, () -> held.setTimeLimit(ofHours(1))).isTimeLimit());
         assertFalse(held.hasReachedTimeLimit());
     }
@@ -208,10 +208,10 @@ class TimeLimitTest {
         awaitLimit(held);
     }
 
-    @Test
-    void fiftyUnequalHoldersTakeTurnsBesideADeadNode() throws Exception {
+    @InBothModes
+    void fiftyUnequalHoldersTakeTurnsBesideADeadNode(Mode mode) throws Exception {
         try (var servers = new Servers(3)) {
-            List<Everlock> clients = List.of(servers.proxy().client(), servers.proxy().client());
+            List<Everlock> clients = List.of(servers.gateway(mode).client(), servers.gateway(mode).client());
             clients.get(0).mutex("first").acquire(PATIENCE).close();
             servers.nodes.get(0).kill();
             var last = new AtomicReferenceArray<Held>(5);
