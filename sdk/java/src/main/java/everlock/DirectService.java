@@ -58,7 +58,7 @@ final class DirectService implements Service {
         Moment began = Moment.now();
         for (long left = wait; true; left = wait - began.elapsed()) {
             Call call = link.begin("lock", body(request, Math.max(left, 0), times));
-            call.ifSlow(warnIfNested);
+            call.ifSlow(wait > 0 ? warnIfNested : null);
             Call.Result result = waiting.of(call);
             if (result.isSuccess()) {
                 return GuardedLock.begin(requests, request, call, times, closings);
