@@ -12,6 +12,7 @@ import everlock.internal.Warnings;
 import everlock.internal.direct.Call;
 import everlock.internal.hold.HoldTimes;
 import everlock.internal.hold.Holding;
+import everlock.internal.hold.RunEnd;
 import everlock.internal.hold.TimeLimit;
 import everlock.internal.http.Reply;
 import java.util.HashMap;
@@ -24,6 +25,7 @@ import java.util.stream.StreamSupport;
 /** A lock whose guard is in the native library. The guard renews it, and knows its validity. */
 final class GuardedLock implements Holding {
     // The places in the result of the call.
+    private static final int OWNER = 0;
     private static final int TOKEN = 1;
     private static final int LEASE = 3;
     private static final int PERMITS = 4;
@@ -140,6 +142,7 @@ final class GuardedLock implements Holding {
         Call.Result result = release.result().join();
         loss = loss != null ? loss : loss();
         if (loss != null) {
+            recordStop(guard.end().join());
             throw loss;
         }
         if (!result.isSuccess()) {
@@ -147,13 +150,31 @@ final class GuardedLock implements Holding {
         }
     }
 
+    /**
+     * The library drops a lost guard, which then tries once to record the end of its job's run, in the background. This
+     * request makes the record visible when the run returns, and is repeated after an outage.
+     */
+    private void recordStop(String cause) {
+        if (!request.has("period") || cause.equals("revoked")) {
+            return;
+        }
+        JsonObject fields = Json.held(request, 0);
+        fields.add("uuid", grant.get(OWNER));
+        (cause.equals("max_hold") ? RunEnd.HELD_TOO_LONG : RunEnd.LOST).addTo(fields, request);
+        client.releases().release(fields, 0, rest(), true);
+    }
+
+    /** The longest time for which the nodes keep the lock without a release. */
+    private long rest() {
+        return Math.max(grant.get(LEASE).getAsLong(), Json.longestMinimum(request) - since.elapsed());
+    }
+
     private void failed(Reply release) {
         if (release.isGone()) {
             throw LockLostException.of(request, release.failure());
         }
-        long rest = Math.max(grant.get(LEASE).getAsLong(), Json.longestMinimum(request) - since.elapsed());
         Warnings.log(request, "the release has failed, and is repeated in the background. If the nodes have the lock, "
-                + "it ends within " + (rest + 999) / 1_000 + " s: " + release.failure());
+                + "it ends within " + (rest() + 999) / 1_000 + " s: " + release.failure());
     }
 
     private void requireHeld() {
