@@ -33,7 +33,7 @@ final class Cable {
         own.setReuseAddress(true);
         own.bind(new InetSocketAddress(end.host, end.port), 1_024);
         listener = own;
-        acceptor = Thread.ofVirtual().start(() -> accept(own));
+        acceptor = Thread.ofPlatform().name("cable").daemon().start(() -> accept(own));
     }
 
     /** Ends all connections, and refuses new ones. */
@@ -64,8 +64,8 @@ final class Cable {
         try {
             var server = new Socket(node.host, node.port);
             sockets.addAll(List.of(client, server));
-            Thread.ofVirtual().start(() -> copy(client, server));
-            Thread.ofVirtual().start(() -> copy(server, client));
+            Thread.ofPlatform().name("cable").daemon().start(() -> copy(client, server));
+            Thread.ofPlatform().name("cable").daemon().start(() -> copy(server, client));
         } catch (IOException e) {
             client.close();
             throw e;

@@ -170,7 +170,8 @@ class PeriodTest {
         isUp.countDown();
         assertTrue(patient.get());
         shaky.restart();
-        eventually("the outcome arrives", () -> endOf(locks, "patient").equals("succeeded 0"));
+        Everlock other = SHARED.gateway(mode).client();
+        eventually("the outcome arrives", () -> endOf(other, "patient").equals("succeeded 0"));
     }
 
     @Test
