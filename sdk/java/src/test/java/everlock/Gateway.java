@@ -3,6 +3,8 @@ package everlock;
 import com.google.gson.JsonObject;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.stream.Collectors;
 
 /** The way of some clients to the nodes, which a test may break: a proxy, or a {@link Cable} to each node. */
@@ -10,6 +12,7 @@ final class Gateway {
     private final Servers servers;
     private final Mode mode;
     private final List<Cable> cables = new ArrayList<>();
+    private final Queue<Everlock> directClients = new ConcurrentLinkedQueue<>();
     private final String url;
     /** A direct gateway starts it only for {@link #ask}. */
     private Servers.Server proxy;
@@ -39,7 +42,11 @@ final class Gateway {
     }
 
     Everlock client() {
-        return builder().build();
+        Everlock client = builder().build();
+        if (mode == Mode.DIRECT) {
+            directClients.add(client);
+        }
+        return client;
     }
 
     /** A client that tries the other proxy first. A direct client has no such choice, and uses only this gateway. */
@@ -70,7 +77,7 @@ final class Gateway {
         if (mode == Mode.PROXY) {
             proxy.kill();
         }
-        cut();
+        cables.forEach(Cable::cut);
     }
 
     /** Ends all connections, and accepts new ones. */
@@ -95,7 +102,11 @@ final class Gateway {
         return proxy;
     }
 
-    void cut() {
+    /** An open direct client keeps trying to connect, on the native thread that all tests share. */
+    void close() {
         cables.forEach(Cable::cut);
+        for (Everlock client; (client = directClients.poll()) != null;) {
+            Thread.ofPlatform().daemon().start(client::close);
+        }
     }
 }

@@ -149,7 +149,7 @@ final class Servers implements AutoCloseable {
     @Override
     public void close() {
         processes.forEach(Process::destroyForcibly);
-        gateways.forEach(Gateway::cut);
+        gateways.forEach(Gateway::close);
     }
 
     /** It has a loopback address of its own, so no other program takes its port during a restart. */
