@@ -155,12 +155,16 @@ final class GuardedLock implements Holding {
      * request makes the record visible when the run returns, and is repeated after an outage.
      */
     private void recordStop(String cause) {
-        if (!request.has("period") || cause.equals("revoked")) {
-            return;
+        if (request.has("period") && !cause.equals("revoked")) {
+            record(cause.equals("max_hold") ? RunEnd.HELD_TOO_LONG : RunEnd.LOST);
         }
+    }
+
+    /** Releases the lock of a job by its owner id. After a failure, this warns and goes on in the background. */
+    private void record(RunEnd end) {
         JsonObject fields = Json.held(request, 0);
         fields.add("uuid", grant.get(OWNER));
-        (cause.equals("max_hold") ? RunEnd.HELD_TOO_LONG : RunEnd.LOST).addTo(fields, request);
+        end.addTo(fields, request);
         client.releases().release(fields, 0, rest(), true);
     }
 
@@ -172,6 +176,11 @@ final class GuardedLock implements Holding {
     private void failed(Reply release) {
         if (release.isGone()) {
             throw LockLostException.of(request, release.failure());
+        }
+        if (outcome != null) {
+            // The library repeats the release, but not the record of the run.
+            record(new RunEnd(outcome, null));
+            return;
         }
         Warnings.log(request, "the release has failed, and is repeated in the background. If the nodes have the lock, "
                 + "it ends within " + (rest() + 999) / 1_000 + " s: " + release.failure());
