@@ -3,6 +3,7 @@ package everlock;
 import java.io.Closeable;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.BindException;
 import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
@@ -18,7 +19,7 @@ final class Cable {
     private Thread acceptor;
 
     /** The end is an address on which nothing listens. */
-    Cable(Servers.Server end, Servers.Server node) throws IOException {
+    Cable(Servers.Server end, Servers.Server node) throws Exception {
         this.end = end;
         this.node = node;
         connect();
@@ -28,12 +29,23 @@ final class Cable {
         return end.address();
     }
 
-    synchronized void connect() throws IOException {
+    synchronized void connect() throws Exception {
+        // A process that another test is starting has a copy of the previous listener for a moment.
+        Servers.eventually("the address is free", this::listen);
+    }
+
+    private boolean listen() throws IOException {
         var own = new ServerSocket();
         own.setReuseAddress(true);
-        own.bind(new InetSocketAddress(end.host, end.port), 1_024);
+        try {
+            own.bind(new InetSocketAddress(end.host, end.port), 1_024);
+        } catch (BindException e) {
+            own.close();
+            return false;
+        }
         listener = own;
         acceptor = Thread.ofPlatform().name("cable").daemon().start(() -> accept(own));
+        return true;
     }
 
     /** Ends all connections, and refuses new ones. */
