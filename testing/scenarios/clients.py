@@ -12,16 +12,20 @@ from pathlib import Path
 from stage import PATIENCE
 
 HERE = Path(__file__).resolve().parent
-ON_NODES = {"rust", "python", "node", "command"}
-OVER_HTTP = {"command-http", "typescript", "java", "go"}
+ON_NODES = {"rust", "python", "node", "java", "command"}
+OVER_HTTP = {"command-http", "typescript", "java-http", "go"}
 ALL = ON_NODES | OVER_HTTP
-WITH_BACKLOG = {"rust", "python", "node", "typescript", "java", "go"}
+WITH_BACKLOG = {"rust", "python", "node", "typescript", "java", "java-http", "go"}
+WITH_PATIENCE = {"rust", "python", "node", "command", "command-http"}
+WITH_SHEDLOCK = {"java", "java-http"}
 WITH_TIME_LIMIT = ALL - {"command", "command-http"}
 
 
 def command(name, drivers):
     sdk = HERE.parents[1] / "sdk"
     classes = ":".join(f"{sdk}/java/target/{it}" for it in ("classes", "test-classes", "old/*"))
+    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classes]
+    native = ["--enable-native-access=ALL-UNNAMED", f"-Deverlock.native-library={drivers}/libeverlock_java.so"]
     return {
         "rust": [drivers / "rust"],
         "python": ["env", f"PYTHONPATH={drivers}/python", sys.executable, "-u", HERE / "drivers/python.py"],
@@ -29,7 +33,8 @@ def command(name, drivers):
         "command": [HERE / "drivers/command"],
         "command-http": [HERE / "drivers/command"],
         "typescript": ["node", sdk / "typescript/scripts/driver.mjs", drivers / "typescript/index.js"],
-        "java": ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classes, "everlock.Driver"],
+        "java": [*java, *native, "everlock.Driver"],
+        "java-http": [*java, "everlock.Driver"],
         "go": [drivers / "go"],
     }[name]
 

@@ -8,7 +8,7 @@ from asyncio import sleep
 from collections import deque
 from functools import partial
 
-from clients import ALL, ON_NODES, OVER_HTTP, WITH_BACKLOG, WITH_TIME_LIMIT, Client
+from clients import ALL, ON_NODES, OVER_HTTP, WITH_BACKLOG, WITH_PATIENCE, WITH_SHEDLOCK, WITH_TIME_LIMIT, Client
 from stage import EVERLOCK, Server, Stage, run, until
 
 SITUATIONS = []
@@ -276,12 +276,13 @@ async def the_default_lease_covers_a_restart_of_14_s(stage: Stage) -> None:
 
     async def begin(client: Client) -> None:
         await client.gets("held")
-        if client.name == "java":
-            await client.gets("held", kind="job", key="scheduled", lease=3600)
+        if client.name in WITH_SHEDLOCK:
+            await client.gets("held", kind="job", key=f"job-of-{client.name}", lease=3600)
 
     async def end(client: Client) -> None:
-        if client.name == "java":
-            assert ":scheduled" in await stage.nodes[0].exchange("KEYS *\r\nQUIT\r\n"), "the job has lost its lock"
+        if client.name in WITH_SHEDLOCK:
+            keys = await stage.nodes[0].exchange("KEYS *\r\nQUIT\r\n")
+            assert f"Evermind:anonymous:job-of-{client.name}" in keys.split(), "the job has lost its lock"
             await client.release()
         await client.release()
 
@@ -333,7 +334,8 @@ async def a_patient_job_starts_in_an_outage(stage):
     await stage.start(proxy, patience=80, query="?init=5s", is_warm=False)
 
     async def play(client):
-        client.ask(wait=0, lease=5, min_hold=3600)
+        # In Java, only a wait outlasts an outage.
+        client.ask(wait=0 if client.name in WITH_PATIENCE else 80, lease=5, min_hold=3600)
         await client.passes()
         await client.gets("busy", wait=0, lease=5)
 
@@ -523,7 +525,7 @@ async def an_idle_connection_is_closed(stage, variant):
 
 
 # Only these clients keep connections to the nodes, and check them in the background.
-@situation({"node", "python", "rust"})
+@situation(ON_NODES - {"command"})
 async def a_heartbeat_times_out_while_its_client_is_frozen(stage):
     await stage.start(await stage.cluster(1), linked=True)
 
@@ -585,7 +587,7 @@ async def the_maximum_lease_is_below_the_default(stage):
     await stage.each(play)
 
 
-@situation(ON_NODES | {"command-http"})
+@situation(WITH_PATIENCE)
 async def a_short_patience_ends_a_wait_in_the_pause(stage):
     await stage.start(proxy := await stage.cluster(1), patience=3)
     await begin_pause(stage, proxy)
@@ -661,7 +663,7 @@ async def outlives_a_short_pause(stage, entry, delay):
     is_over = asyncio.Event()
 
     def locks(client):
-        kinds = ["plain", "read", "permit", *["job", "kept-alive-job"] * (client.name == "java")]
+        kinds = ["plain", "read", "permit", *["job", "kept-alive-job"] * (client.name in WITH_SHEDLOCK)]
         # On a slow machine, only the long lease surely has no regular renewal in the pause.
         leases = [*((kind, 30) for kind in kinds), ("plain", 120)]
         return {f"{client.key}-{kind}-{lease}": (kind, lease) for kind, lease in leases}

@@ -8,7 +8,7 @@ from asyncio.subprocess import PIPE
 from functools import partial
 from pathlib import Path
 
-from clients import command
+from clients import ON_NODES, command
 from manual import ROOT, block
 from stage import EVERLOCK, run, until
 
@@ -52,16 +52,17 @@ async def typescript(folder, _, proxy):
     return ["node", "main.mjs"]
 
 
-async def java(folder, _, proxy):
+async def java(name, folder, node, proxy):
+    url = node if name in ON_NODES else proxy
     (folder / "Main.java").write_text(f"""
         import everlock.*; import java.time.*; import java.util.function.*;
         class Main {{
             public static void main(String[] none) throws Exception {{
-                new Main().lead(Everlock.builder().urls("{proxy}").build(), System.out::println);
+                new Main().lead(Everlock.builder().urls("{url}").build(), System.out::println);
             }}
             {recipe("void lead")}
         }}""")
-    return [*command("java", DRIVERS)[:-1], "Main.java"]
+    return [*command(name, DRIVERS)[:-1], "Main.java"]
 
 
 async def go(folder, _, proxy):
@@ -114,5 +115,6 @@ async def outlast_an_outage(build, stage):
     assert tokens == sorted(tokens) and len(set(tokens)) == 4, tokens
 
 
-BUILDS = {"command": shell, "rust": rust, "python": python, "typescript": typescript, "java": java, "go": go}
+BUILDS = {"command": shell, "rust": rust, "python": python, "typescript": typescript, "go": go}
+BUILDS |= {name: partial(java, name) for name in ("java", "java-http")}
 SITUATIONS = [("standbys", {name}, partial(outlast_an_outage, build)) for name, build in BUILDS.items()]

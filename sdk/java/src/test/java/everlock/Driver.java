@@ -20,10 +20,18 @@ final class Driver {
     public static void main(String[] arguments) throws InterruptedException {
         // With fewer workers, CompletableFuture would not use the common pool.
         System.setProperty("java.util.concurrent.ForkJoinPool.common.parallelism", "2");
-        Everlock locks = Everlock.builder().urls(Arrays.copyOfRange(arguments, 1, arguments.length))
-                .apiKey(System.getenv("API_KEY")).prefix(System.getenv("NAME_PREFIX")).build();
+        Everlock locks = client(Arrays.copyOfRange(arguments, 1, arguments.length));
         System.out.println("ready");
         serve(locks, null, new Scanner(System.in));
+    }
+
+    private static Everlock client(String[] urls) {
+        Everlock.Builder builder = Everlock.builder().urls(urls).prefix(System.getenv("NAME_PREFIX"));
+        if (urls[0].startsWith("http")) {
+            return builder.apiKey(System.getenv("API_KEY")).build();
+        }
+        long nodeTimeout = Long.parseLong(System.getenv().getOrDefault("NODE_TIMEOUT", "1000"));
+        return builder.identity(System.getenv("IDENTITY")).nodeTimeout(Duration.ofMillis(nodeTimeout)).build();
     }
 
     private static void serve(Everlock locks, Held innermost, Scanner input) throws InterruptedException {
