@@ -21,9 +21,22 @@ class ReadmeTest {
 
     @Test
     void theFirstExampleRuns() throws Exception {
-        try (var servers = new Servers(1)) {
-            String example = Readme.block("class Invoices").replace("http://127.0.0.1:8080", servers.proxy().url());
+        try (var servers = new Servers(0)) {
+            String example = Readme.block("class Invoices").replace("127.0.0.1:6379", servers.redis().address());
             assertTrue(run(example).startsWith("token "));
+        }
+    }
+
+    @Test
+    void theProviderLogsTheClientIn() throws Exception {
+        try (var servers = new Servers(0)) {
+            var node = servers.redis();
+            node.redis("ACL", "SETUSER", "locker", "on", ">token", "~*", "&*", "+@all");
+            node.redis("ACL", "SETUSER", "default", "off");
+            runRecipes("""
+                    Everlock.builder().urls("redis://%s?init=test").credentials(credentials(() -> "token")).build()
+                            .mutex("a").acquire(Duration.ofMinutes(1)).close();
+                    """.formatted(node.address()), "Provider credentials");
         }
     }
 
@@ -94,7 +107,7 @@ class ReadmeTest {
                     var config = new org.redisson.config.Config();
                     config.useSingleServer().setAddress("redis://%s").setTimeout(30_000);
                     RedissonClient redisson = org.redisson.Redisson.create(config);
-                    var locks = Everlock.builder().urls("%s").build();
+                    var locks = Everlock.builder().urls("redis://%1$s").build();
                     List<Consumer<Runnable>> versions = List.of(work -> under(redisson.getLock("a"), work),
                             work -> underBoth(redisson, locks, "a", work), work -> under(locks.getLock("a"), work));
                     try {
@@ -107,7 +120,7 @@ class ReadmeTest {
                     } finally {
                         redisson.shutdown();
                     }
-                    """.formatted(servers.nodes.get(0).address(), servers.proxy().url()),
+                    """.formatted(servers.nodes.get(0).address()),
                     List.of(Readme.block("void underBoth"), Readme.block("void bill"), """
                     void under(java.util.concurrent.locks.Lock lock, Runnable work) {
                         lock.lock();
@@ -220,7 +233,7 @@ class ReadmeTest {
     private void runRecipes(String statements, String... blocks) throws Exception {
         var methods = new ArrayList<String>();
         for (String block : blocks) {
-            methods.add(Readme.block(block).replace("\"everlock", "\"" + Servers.PROGRAM));
+            methods.add(Readme.block(block));
         }
         runRecipes(statements, methods);
     }
@@ -240,6 +253,8 @@ class ReadmeTest {
     }
 
     private String run(String source) throws Exception {
-        return Servers.run(Servers.java(), Files.writeString(folder.resolve("Example.java"), source));
+        Path library = Path.of(Servers.PROGRAM).resolveSibling(System.mapLibraryName("everlock_java"));
+        return Servers.run(Servers.java(), "--enable-native-access=ALL-UNNAMED", "-Deverlock.native-library=" + library,
+                Files.writeString(folder.resolve("Example.java"), source));
     }
 }

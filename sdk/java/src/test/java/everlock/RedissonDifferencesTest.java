@@ -24,7 +24,7 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.redisson.api.RLock;
 
-/** Each test plays one story on both libraries. The guide to switching lists the differences that they show. */
+/** Each test plays one story on both libraries. README.md lists the differences that they show. */
 class RedissonDifferencesTest {
     private static Servers servers;
     private static Servers.Server proxy;

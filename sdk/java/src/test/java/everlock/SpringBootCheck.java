@@ -46,7 +46,7 @@ class SpringBootCheck {
                 @Service @Profile("job") class Jobs { @Autowired Runnable report; %s }
                 %s""".formatted(
                 Readme.block("LockProvider lockProvider")
-                        .replace("\"http://127.0.0.1:8080\"", "System.getProperty(\"url\")"),
+                        .replace("\"redis://127.0.0.1:6379?init=30s\"", "System.getProperty(\"url\")"),
                 Readme.block("@Scheduled").replace("0 0 3 ", "* * * "),
                 Readme.block("class Deposits"));
         classPath = classes + ":" + BootLibraries.without("spring-integration");

@@ -173,7 +173,7 @@ class SpringLocksCheck {
 
     private Instance startBank(Servers servers, Servers.Server database) throws Exception {
         Path settings = Files.writeString(Files.createTempFile(folder, "bank", ".properties"),
-                Readme.block("everlock.urls=").replace("http://127.0.0.1:8080", servers.proxy().url()));
+                Readme.block("everlock.urls=").replaceFirst("redis://\\S+", servers.proxy().url()));
         return new Instance(servers, BootLibraries.without(), "bank.Bank", "--spring.config.location=" + settings,
                 "--spring.datasource.url=jdbc:h2:tcp://" + database.address()
                         + "/mem:bank;DB_CLOSE_DELAY=-1;LOCK_TIMEOUT=60000",
