@@ -1,9 +1,13 @@
 package everlock.internal;
 
 import com.google.gson.JsonObject;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
 
 /** Writes to the logger {@code everlock}, and during the shutdown of the JVM also to standard error. */
 public final class Warnings {
+    private static CompletableFuture<?> lastLogged = CompletableFuture.completedFuture(null);
+
     private Warnings() {
     }
 
@@ -20,6 +24,12 @@ public final class Warnings {
         if (isShuttingDown()) {
             System.err.println("WARNING everlock: " + line);
         }
+    }
+
+    /** Logs on another thread, but in the order of the calls, since a warning may take back an earlier one. */
+    public static synchronized void logLater(List<String> messages) {
+        lastLogged = lastLogged.exceptionally(_ -> null)
+                .thenRunAsync(() -> messages.forEach(Warnings::log), action -> Threads.forAction(action).start());
     }
 
     private static boolean isShuttingDown() {

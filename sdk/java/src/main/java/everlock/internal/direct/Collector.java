@@ -74,7 +74,7 @@ final class Collector implements Runnable {
             handOut(event.getAsJsonArray(), now, warnings);
         }
         if (!warnings.isEmpty()) {
-            Threads.forAction(() -> warnings.forEach(Warnings::log)).start();
+            Warnings.logLater(warnings);
         }
         return true;
     }
