@@ -140,8 +140,11 @@ async def restart_beside_a_replica(stage: Stage, outage: int) -> AsyncIterator[o
 async def stale_address(stage, stale):
     """The old primary keeps running, and the holders' connections to it stay open. A link stands in for DNS."""
     primary, replica = await primary_and_replica(stage)
-    of_holders, of_rival = await stage.link(primary), await stage.link(primary)
-    yield {"HOST": of_holders}, {"HOST": of_rival}
+    of_holders = await stage.link(primary)
+    of_rival = await stage.link(primary, of_holders.host)
+    # The page's pause is that behind a host name. Behind an IP address, it is 30 s shorter.
+    name = await stage.host_name(of_holders)
+    yield {"HOST": name}, {"HOST": SimpleNamespace(address=f"redis.test:{of_rival.port}")}
     await ask(replica, "REPLICAOF NO ONE")
     of_rival.server = replica
     of_rival.disconnect()

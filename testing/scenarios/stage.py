@@ -101,9 +101,9 @@ class Server(Address):
 class Link(Address):
     """Passes bytes between a client and a server."""
 
-    def __init__(self, server):
+    def __init__(self, server, host=None):
         # The certificate is for this address.
-        super().__init__(server.scheme, "127.0.0.1" if server.scheme == "https" else None)
+        super().__init__(server.scheme, "127.0.0.1" if server.scheme == "https" else host)
         self.server, self.ends, self.silent = server, [], set()
         self.is_down = self.fails_at_response = False
         self.renewals = 0
@@ -242,7 +242,7 @@ class Stage:
         self.environment |= {"LD_PRELOAD": str(library), "TESTKIT_DNS": str(name.records)}
         return name
 
-    async def link(self, server):
-        it = Link(server)
+    async def link(self, server, host=None):
+        it = Link(server, host)
         self.listeners.append(await asyncio.start_server(it.serve, it.host, it.port))
         return it
