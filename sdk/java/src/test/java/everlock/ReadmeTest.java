@@ -18,13 +18,25 @@ import org.junit.jupiter.api.parallel.ExecutionMode;
 class ReadmeTest {
     @TempDir
     Path folder;
-    private List<String> javaOptions = List.of();
 
     @InBothModes
     void theFirstExampleRuns(Mode mode) throws Exception {
         try (var servers = new Servers(1)) {
-            String example = Readme.withUrls(Readme.block("class Invoices"), connect(mode, servers).builderSource());
+            String example = Readme.withUrls(Readme.block("class Invoices"), servers.gateway(mode).builderSource());
             assertTrue(run(example).startsWith("token "));
+        }
+    }
+
+    @Test
+    void theProviderLogsTheClientIn() throws Exception {
+        try (var servers = new Servers(0)) {
+            var node = servers.redis();
+            node.redis("ACL", "SETUSER", "locker", "on", ">token", "~*", "&*", "+@all");
+            node.redis("ACL", "SETUSER", "default", "off");
+            runRecipes("""
+                    Everlock.builder().urls("redis://%s?init=test").credentials(credentials(() -> "token")).build()
+                            .mutex("a").acquire(Duration.ofMinutes(1)).close();
+                    """.formatted(node.address()), "Provider credentials");
         }
     }
 
@@ -83,7 +95,7 @@ class ReadmeTest {
                 }""";
         try (var servers = new Servers(1)) {
             Path source = Files.writeString(folder.resolve("Plain.java"), plain.formatted(
-                    connect(mode, servers).builderSource(), Readme.block("boolean ship"), Readme.block("String read"),
+                    servers.gateway(mode).builderSource(), Readme.block("boolean ship"), Readme.block("String read"),
                     Readme.block("void bill")));
             assertEquals("true\nfalse\nfalse", Servers.run(Servers.java().subList(0, 3), "target/classes:" + gson,
                     javaOptions, source));
@@ -111,7 +123,7 @@ class ReadmeTest {
                     } finally {
                         redisson.shutdown();
                     }
-                    """.formatted(servers.nodes.get(0).address(), connect(mode, servers).builderSource()),
+                    """.formatted(servers.nodes.get(0).address(), servers.gateway(mode).builderSource()),
                     List.of(Readme.block("void underBoth"), Readme.block("void bill"), """
                     void under(java.util.concurrent.locks.Lock lock, Runnable work) {
                         lock.lock();
@@ -174,7 +186,7 @@ class ReadmeTest {
                     spans.forEach(span -> assertEquals(request.getSpanContext(), span.getParentSpanContext()));
                     spans.subList(1, 3).forEach(it ->
                             assertTrue(it.getEndEpochNanos() - it.getStartEpochNanos() > 5e7));
-                    """.formatted(connect(mode, servers).builderSource(), dead.builderSource()), "LockHook traceLocks");
+                    """.formatted(servers.gateway(mode).builderSource(), dead.builderSource()), "LockHook traceLocks");
         }
     }
 
@@ -209,7 +221,7 @@ class ReadmeTest {
 
                     var billing = assertThrows(IllegalStateException.class, () -> bill(locks));
                     assertInstanceOf(LockLostException.class, billing.getSuppressed()[0]);
-                    """.formatted(connect(mode, servers).builderSource()), List.of(Readme.block("void work("),
+                    """.formatted(servers.gateway(mode).builderSource()), List.of(Readme.block("void work("),
                     Readme.block("void bill").replace("System.out.println(\"billing\")", "fail()"), """
                     Object fail() { lose(); throw new IllegalStateException(); }
                     void lose() {
@@ -224,7 +236,7 @@ class ReadmeTest {
     private void runRecipes(String statements, String... blocks) throws Exception {
         var methods = new ArrayList<String>();
         for (String block : blocks) {
-            methods.add(Readme.block(block).replace("\"everlock", "\"" + Servers.PROGRAM));
+            methods.add(Readme.block(block));
         }
         runRecipes(statements, methods);
     }
@@ -243,13 +255,8 @@ class ReadmeTest {
                 }""".formatted(statements, String.join("\n", methods)));
     }
 
-    /** Gives the following examples the options that this mode needs. */
-    private Gateway connect(Mode mode, Servers servers) throws Exception {
-        javaOptions = mode.javaOptions();
-        return servers.gateway(mode);
-    }
-
     private String run(String source) throws Exception {
-        return Servers.run(Servers.java(), javaOptions, Files.writeString(folder.resolve("Example.java"), source));
+        Path file = Files.writeString(folder.resolve("Example.java"), source);
+        return Servers.run(Servers.java(), Mode.DIRECT.javaOptions(), file);
     }
 }

@@ -28,7 +28,7 @@ import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.redisson.api.RLock;
 
-/** Each test plays one story on both libraries. The guide to switching lists the differences that they show. */
+/** Each test plays one story on both libraries. README.md lists the differences that they show. */
 @ParameterizedClass
 @EnumSource(Mode.class)
 class RedissonDifferencesTest {

@@ -72,7 +72,7 @@ final class Collector implements Runnable {
             handOut(event.getAsJsonArray(), now, warnings);
         }
         if (!warnings.isEmpty()) {
-            Threads.forAction(() -> warnings.forEach(Warnings::log)).start();
+            Warnings.logLater(warnings);
         }
         return true;
     }
