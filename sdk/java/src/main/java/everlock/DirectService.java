@@ -4,6 +4,7 @@ import com.google.gson.JsonObject;
 import everlock.internal.Arguments;
 import everlock.internal.Json;
 import everlock.internal.Moment;
+import everlock.internal.Quotes;
 import everlock.internal.direct.Call;
 import everlock.internal.direct.Link;
 import everlock.internal.hold.HoldTimes;
@@ -67,9 +68,12 @@ final class DirectService implements Service {
             if (reply.is("contended") && wait > 0) {
                 warnIfNested.run();
             }
-            // A lock is late if it has ended while the JVM stood still.
-            if (!Json.flag(reply.body(), "isLate") || began.elapsed() >= wait) {
+            if (!Json.flag(reply.body(), "isLate")) {
                 throw Refusals.of(reply, request);
+            }
+            if (began.elapsed() >= wait) {
+                throw new UnavailableException(Quotes.key(request) + ": the lock has ended before the JVM had time for "
+                        + "it: choose a longer lease or time limit");
             }
         }
     }

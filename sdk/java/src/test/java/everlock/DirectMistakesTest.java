@@ -69,6 +69,7 @@ class DirectMistakesTest {
                 "nodeTimeout\\b.* takes \\d", builder(url).nodeTimeout(Duration.ZERO)
             ).forEach((remedy, builder) -> assertRefused(IllegalArgumentException.class, remedy, builder::build));
             assertRefused(RuntimeException.class, "both of its files", () -> boot("urls=" + url, "cert-file=a"));
+            assertRefused(RuntimeException.class, "only for a Redis URL", () -> boot("urls=" + place.url()));
             assertRefused(RuntimeException.class, "everlock.node-timeout is wrong.* such as",
                     () -> boot("urls=" + url, "node-timeout=soon"));
         }

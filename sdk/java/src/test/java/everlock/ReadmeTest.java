@@ -98,7 +98,7 @@ class ReadmeTest {
                     servers.gateway(mode).builderSource(), Readme.block("boolean ship"), Readme.block("String read"),
                     Readme.block("void bill")));
             assertEquals("true\nfalse\nfalse", Servers.run(Servers.java().subList(0, 3), "target/classes:" + gson,
-                    javaOptions, source));
+                    mode.javaOptions(), source));
         }
     }
 

@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.springframework.boot.context.properties.bind.BindException;
@@ -36,8 +37,10 @@ public final class BootProperties {
     private static final ConfigurationPropertyName API_KEY = ROOT.append("api-key");
     private static final ConfigurationPropertyName PREFIX = ROOT.append("prefix");
     private static final ConfigurationPropertyName LEASE = ROOT.append("lease");
+    /** It may be a system property for all applications of a JVM, so it also passes beside the URL of a proxy. */
+    private static final ConfigurationPropertyName LIBRARY = ConfigurationPropertyName.of(Settings.LIBRARY_PROPERTY);
     private static final List<String> OF_REDIS = List.of("identity", "global-prefix", "node-timeout", "password-file",
-            "ca-file", "cert-file", "key-file", "native-library");
+            "ca-file", "cert-file", "key-file");
 
     private final Environment environment;
 
@@ -47,15 +50,20 @@ public final class BootProperties {
 
     /** The provider of credentials may be null. */
     public Everlock client(Supplier<RedisCredentials.Provider> credentials) {
-        refuseUnknownNames();
+        // A misspelt prefix would give this instance other locks.
+        refuse(name -> !isKnown(name), "everlock has no such property. Use " + URLS + ", " + API_KEY + ", " + PREFIX
+                + " or " + LEASE + ", and with Redis URLs also " + String.join(", ", OF_REDIS)
+                + ". For other settings, declare an Everlock bean");
         Everlock.Builder builder = Everlock.builder();
         boolean isDirect = read(URLS, listed -> setUrls(builder, listed), String[].class, new String[0]);
         apply(API_KEY, builder::apiKey, String.class, null);
         apply(PREFIX, text -> setPrefix(builder, text), String.class, null);
         apply(LEASE, text -> setLease(builder, text), String.class, "");
-        // The command and the proxy read variables with the same names, which may be set beside a client of a proxy.
         if (isDirect) {
             setThoseOfRedis(builder.credentials(credentials.get()));
+        } else {
+            refuse(BootProperties::isOfRedis, "it is only for a Redis URL, but " + URLS + " has a proxy. Remove it, "
+                    + "and give the setting to the proxy");
         }
         return builder.build();
     }
@@ -143,24 +151,25 @@ public final class BootProperties {
         }
     }
 
-    /** A misspelt prefix would give this instance other locks. Other variables EVERLOCK_… are for the command. */
-    private void refuseUnknownNames() {
+    /** It spares the variables EVERLOCK_…, which may be for the command or a proxy. */
+    private void refuse(Predicate<ConfigurationPropertyName> isWrong, String causeAndRemedy) {
         for (ConfigurationPropertySource source : ConfigurationPropertySources.get(environment)) {
             if (source instanceof IterableConfigurationPropertySource names
                     && !(source.getUnderlyingSource() instanceof SystemEnvironmentPropertySource)) {
-                names.stream().filter(name -> ROOT.isAncestorOf(name) && !isKnown(name)).findAny().ifPresent(name -> {
-                    throw wrong(name, "everlock has no such property. Use " + URLS + ", " + API_KEY + ", " + PREFIX
-                            + " or " + LEASE + ", and with Redis URLs also " + String.join(", ", OF_REDIS)
-                            + ". For other settings, declare an Everlock bean");
+                names.stream().filter(ROOT::isAncestorOf).filter(isWrong).findAny().ifPresent(name -> {
+                    throw wrong(name, causeAndRemedy);
                 });
             }
         }
     }
 
     private static boolean isKnown(ConfigurationPropertyName name) {
-        return List.of(URLS, API_KEY, PREFIX, LEASE).contains(name)
-                || OF_REDIS.stream().map(ROOT::append).anyMatch(name::equals)
-                || URLS.isParentOf(name) && name.isNumericIndex(2);
+        return List.of(URLS, API_KEY, PREFIX, LEASE).contains(name) || isOfRedis(name)
+                || name.equals(LIBRARY) || URLS.isParentOf(name) && name.isNumericIndex(2);
+    }
+
+    private static boolean isOfRedis(ConfigurationPropertyName name) {
+        return OF_REDIS.stream().map(ROOT::append).anyMatch(name::equals);
     }
 
     private static IllegalArgumentException wrong(ConfigurationPropertyName name, String causeAndRemedy) {
