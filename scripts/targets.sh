@@ -1,6 +1,10 @@
 # Continues scripts/prepare.sh with the compilers for a target.
 # shellcheck shell=bash
 
+# The targets of a release. With `readonly`, bash 3.2 would expand the braces into several assignments.
+# shellcheck disable=SC2034
+TARGETS=({x86_64,aarch64}-{unknown-linux-{gnu,musl},apple-darwin} x86_64-pc-windows-gnu)
+
 host_target() {
     rustc -vV | sed -n 's/^host: //p'
 }
@@ -32,18 +36,20 @@ prepare_zig() {
     export CARGO_ZIGBUILD_PYTHON_PATH=${tools:?}/cargo-zigbuild-0.25.1/bin/python
 }
 
+# prepare_shared_library TARGET: by default, the targets with musl have no shared libraries.
+prepare_shared_library() {
+    if [[ $1 == *-musl ]]; then export RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=-crt-static"; fi
+}
+
 # prepare_addon TARGET: lets cargo link the addon for Node.js.
 prepare_addon() {
-    case $1 in
-        # By default, these targets have no shared libraries.
-        *-musl) export RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=-crt-static" ;;
-        # napi insists on linking this library, but the addon finds its functions in node.exe. So an empty one does.
-        *-windows-gnu)
-            export LIBNODE_PATH=$tools/libnode
-            mkdir -p "$LIBNODE_PATH"
-            echo '!<arch>' | tee "$LIBNODE_PATH/libnode.dll" >"$LIBNODE_PATH/libnode.a"
-            ;;
-    esac
+    prepare_shared_library "$1"
+    # napi insists on linking this library, but the addon finds its functions in node.exe. So an empty one does.
+    if [[ $1 == *-windows-gnu ]]; then
+        export LIBNODE_PATH=$tools/libnode
+        mkdir -p "$LIBNODE_PATH"
+        echo '!<arch>' | tee "$LIBNODE_PATH/libnode.dll" >"$LIBNODE_PATH/libnode.a"
+    fi
 }
 
 # addon_file FOLDER: prints the path of the addon that cargo has built there.
