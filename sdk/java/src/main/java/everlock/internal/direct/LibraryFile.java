@@ -2,6 +2,7 @@ package everlock.internal.direct;
 
 import static java.lang.foreign.ValueLayout.ADDRESS;
 import static java.lang.foreign.ValueLayout.JAVA_INT;
+import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
 import java.io.InputStream;
@@ -10,11 +11,11 @@ import java.lang.foreign.FunctionDescriptor;
 import java.lang.foreign.Linker;
 import java.lang.foreign.MemorySegment;
 import java.lang.foreign.SymbolLookup;
-import java.net.URL;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Locale;
 import java.util.Optional;
+import java.util.stream.Collectors;
 
 /** Finds the native library, and loads it once for each process, however many class loaders ask for it. */
 @SuppressWarnings("restricted")
@@ -56,16 +57,41 @@ final class LibraryFile {
         // All class loaders share this monitor and the property.
         synchronized (System.class) {
             String loaded = System.getProperty(LOADED);
-            Path copy = loaded != null ? Path.of(loaded) : copy(resource());
             try {
-                SymbolLookup library = open(copy);
-                System.setProperty(LOADED, copy.toString());
-                return library;
+                return loaded != null ? open(Path.of(loaded)) : unpack();
+            } catch (IOException e) {
+                throw new IllegalStateException("everlock's native library can't be unpacked: " + e + ". "
+                        + USE_FILE, e);
             } catch (IllegalArgumentException e) {
-                throw new IllegalStateException("the system refuses to load everlock's native library from " + copy
-                        + ". " + USE_FILE, e);
+                throw new IllegalStateException("the system refuses to load everlock's native library from "
+                        + System.getProperty("java.io.tmpdir") + ". " + USE_FILE, e);
             }
         }
+    }
+
+    private static SymbolLookup unpack() throws IOException {
+        byte[] content;
+        try (InputStream resource = resource()) {
+            content = resource.readAllBytes();
+        }
+        Optional<Path> inMemory = fileInMemory();
+        if (inMemory.isPresent()) {
+            try {
+                return openCopy(inMemory.get(), content);
+            } catch (IllegalArgumentException _) {
+                // A security policy may forbid code in such a file. An empty one needs no memory.
+                Files.write(inMemory.get(), new byte[0]);
+            }
+        }
+        Path file = Files.createTempFile("everlock-", NAME);
+        file.toFile().deleteOnExit();
+        return openCopy(file, content);
+    }
+
+    private static SymbolLookup openCopy(Path file, byte[] content) throws IOException {
+        SymbolLookup library = open(Files.write(file, content));
+        System.setProperty(LOADED, file.toString());
+        return library;
     }
 
     /** The method for a {@code Path} would follow the link in {@code /proc}, which leads to no file. */
@@ -73,42 +99,36 @@ final class LibraryFile {
         return SymbolLookup.libraryLookup(file.toString(), Arena.global());
     }
 
-    private static URL resource() {
+    /** A class loader closes the jar of such a stream at its own end, but a URL would keep it open. */
+    private static InputStream resource() throws IOException {
         ClassLoader loader = LibraryFile.class.getClassLoader();
-        URL found = loader.getResource(FOLDER + target() + "/" + NAME);
+        InputStream found = loader.getResourceAsStream(FOLDER + target() + "/" + NAME);
         if (found != null) {
             return found;
         }
-        throw new IllegalStateException(loader.getResource(FOLDER + "targets") == null
-                ? "a Redis URL needs the native library: add the dependency everlock:everlock-native:" + Library.VERSION
-                        + ", or give the URL of a proxy"
-                : "the jar everlock-native has no library for " + target() + ": build that jar on this system with "
-                        + "sdk/java/scripts/install, or give the URL of a proxy");
+        try (InputStream list = loader.getResourceAsStream(FOLDER + "targets")) {
+            if (list == null) {
+                throw new IllegalStateException("a Redis URL needs the native library: add the dependency "
+                        + "everlock:everlock-native:" + Library.VERSION + ", or give the URL of a proxy");
+            }
+            String targets = new String(list.readAllBytes(), UTF_8).lines().collect(Collectors.joining(", "));
+            throw new IllegalStateException("the jar everlock-native has no library for " + target() + ", only for "
+                    + targets + ": use the jar of a release, build one on this system with sdk/java/scripts/install, "
+                    + "or give the URL of a proxy");
+        }
     }
 
     /** The name of this system in Rust. */
     private static String target() {
-        String cpu = System.getProperty("os.arch").replace("amd64", "x86_64");
+        String cpu = System.getProperty("os.arch").replace("amd64", "x86_64").replace("ppc", "powerpc")
+                .replace("riscv64", "riscv64gc");
         String system = System.getProperty("os.name").toLowerCase(Locale.ROOT);
         return cpu + switch (system.split(" ")[0]) {
             case "linux" -> ofC("gnu_get_libc_version").isPresent() ? "-unknown-linux-gnu" : "-unknown-linux-musl";
             case "mac" -> "-apple-darwin";
             case "windows" -> "-pc-windows-gnu";
-            default -> "-" + system;
+            default -> "-unknown-" + system;
         };
-    }
-
-    private static Path copy(URL resource) {
-        try (InputStream content = resource.openStream()) {
-            Path file = fileInMemory().orElse(null);
-            if (file == null) {
-                file = Files.createTempFile("everlock-", NAME);
-                file.toFile().deleteOnExit();
-            }
-            return Files.write(file, content.readAllBytes());
-        } catch (IOException e) {
-            throw new IllegalStateException("everlock's native library can't be unpacked: " + e + ". " + USE_FILE, e);
-        }
     }
 
     /** On Linux, such a file needs no folder that is writable, and from which programs may run. It stays open. */
