@@ -223,6 +223,14 @@ check_packages() {
         cargo check --quiet --manifest-path "$work"/everlock-*/Cargo.toml --target-dir "$target"
 }
 
+# The summary repeats what this system has made the script skip.
+check_jars() {
+    local outcome=0
+    testing/docs/jars | tee "${work:?}/jars" || outcome=1
+    grep '^skipped: ' "$work/jars" >>"$work/skipped" || true
+    return $outcome
+}
+
 # Runs alone. On a busy machine, clients send more requests for each lock.
 check_instructions() {
     if have valgrind; then
