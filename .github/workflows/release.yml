@@ -60,13 +60,13 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04, parts: --program --python --node }
-          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04, parts: --program --python --node }
-          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm, parts: --program --python --node }
-          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm, parts: --program --python --node }
-          - { target: aarch64-apple-darwin, runner: macos-15, parts: --program --python --node }
-          - { target: x86_64-apple-darwin, runner: macos-15-intel, parts: --program --python --node }
-          - { target: x86_64-pc-windows-gnu, runner: ubuntu-24.04, parts: --python --node }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04, parts: --program --python --node --java }
+          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04, parts: --program --python --node --java }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm, parts: --program --python --node --java }
+          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm, parts: --program --python --node --java }
+          - { target: aarch64-apple-darwin, runner: macos-15, parts: --program --python --node --java }
+          - { target: x86_64-apple-darwin, runner: macos-15-intel, parts: --program --python --node --java }
+          - { target: x86_64-pc-windows-gnu, runner: ubuntu-24.04, parts: --python --node --java }
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v7
@@ -76,7 +76,7 @@ jobs:
       - uses: ./.github/actions/languages
       - run: scripts/release --target ${{ matrix.target }} ${{ matrix.parts }}
       - if: endsWith(matrix.target, 'linux-gnu')
-        run: testing/docs/packages dist
+        run: testing/docs/packages dist && testing/docs/jars dist
       - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.target }}
@@ -158,6 +158,30 @@ jobs:
           IMAGE: node:26-${{ matrix.system.image }}
           URL: redis://redis?init=test
 
+  java:
+    needs: packages
+    strategy:
+      fail-fast: false
+      matrix:
+        cpu: [x86_64, aarch64]
+    runs-on: ubuntu-24.04${{ matrix.cpu == 'aarch64' && '-arm' || '' }}
+    services:
+      redis:
+        image: redis:8.12
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: ${{ matrix.cpu }}-unknown-linux-musl
+          path: dist
+      - run: docker run --network "$NETWORK" --volume "$PWD:/src" "$IMAGE" sh /src/testing/platforms/probe/java.sh /src/dist "$URL"
+        env:
+          NETWORK: ${{ job.services.redis.network }}
+          IMAGE: maven:3-eclipse-temurin-25-alpine
+          URL: redis://redis?init=test
+
   macos:
     needs: packages
     strategy:
@@ -183,6 +207,7 @@ jobs:
           venv/bin/python testing/platforms/probe/probe.py 'redis://localhost?init=test' ./everlock-*/everlock
           venv/bin/python testing/platforms/probe/exits.py 'redis://localhost?init=test' 50
           sh testing/platforms/probe/node.sh dist 'redis://localhost?init=test'
+          sh testing/platforms/probe/java.sh dist 'redis://localhost?init=test'
 
   windows:
     needs: packages
@@ -208,13 +233,14 @@ jobs:
           pip install dist/*.whl
           python testing/platforms/probe/probe.py "$NODE"
           sh testing/platforms/probe/node.sh dist "$NODE"
+          sh testing/platforms/probe/java.sh dist "$NODE"
           cargo run --locked -p everlock-probe -- "$NODE"
         shell: bash
         env:
           NODE: redis://localhost:6380?init=test
 
   draft:
-    needs: [ci, checks, wheel, linux, node, macos, windows]
+    needs: [ci, checks, wheel, linux, node, java, macos, windows]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -228,6 +254,7 @@ jobs:
         with:
           path: dist
           merge-multiple: true
+      # It packs the jar everlock-native again, with the libraries of all targets.
       - run: scripts/publish "$GITHUB_REF_NAME"
         env:
           GH_TOKEN: ${{ github.token }}

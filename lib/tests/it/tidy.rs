@@ -123,6 +123,7 @@ fn only_one_file_below_the_public_methods_reads_the_options() {
     absent("../http-api/src", "AcquireOptions Spec::of(", "");
     absent("../proxy/src/routes", "AcquireOptions Spec::of(", "");
     absent("../sdk/binding/src", "AcquireOptions Spec::of(", "");
+    absent("../sdk/java/native/src", "AcquireOptions Spec::of(", "");
     absent("../sdk/node/src", "AcquireOptions Spec::of(", "");
     absent("../sdk/python/src", "AcquireOptions Spec::of(", "");
 }
@@ -162,6 +163,7 @@ fn nothing_is_hidden_or_deprecated() {
         "../http-api/src",
         "../proxy/src",
         "../sdk/binding/src",
+        "../sdk/java/native/src",
         "../sdk/node/src",
         "../sdk/python/src",
     ] {
@@ -192,7 +194,8 @@ fn each_part_of_the_client_uses_only_those_below_it() {
 /// So a reader can follow a type in one file, and the check for circles sees the calls of its methods.
 #[test]
 fn the_methods_of_each_type_are_in_its_file() {
-    for root in ["", "../http-api", "../proxy", "../sdk/binding", "../sdk/node", "../sdk/python"] {
+    let clients = ["../sdk/binding", "../sdk/java/native", "../sdk/node", "../sdk/python"];
+    for root in ["", "../http-api", "../proxy"].into_iter().chain(clients) {
         let strays = imports::stray_methods(&sources(root));
         assert!(strays.is_empty(), "{}", strays.join("\n"));
     }
@@ -231,7 +234,7 @@ fn a_test_is_ignored_only_if_it_needs_another_program() {
 
 #[test]
 fn every_file_begins_with_a_description() {
-    for folder in ["src", "tests", "../sdk/binding/src"] {
+    for folder in ["src", "tests", "../sdk/binding/src", "../sdk/java/native/src"] {
         for (path, text) in files(folder, "rs") {
             let good = text.starts_with("//! ") || text.starts_with("#![doc = include_str!");
             assert!(good, "{}", path.display());
