@@ -72,10 +72,12 @@ pub extern "C" fn everlock_remaining(port: i64, lock: u32) -> i64 {
     with_port(port, |port| whole(port.remaining(lock).as_nanos().div_ceil(1_000)))
 }
 
-/// Blocks for up to so many milliseconds. Returns 1 as soon as there are events to collect, and otherwise 0.
+/// Blocks for up to so many milliseconds. Returns 1 as soon as there are events, which the caller must then collect, and
+/// otherwise 0. The caller is the collector, or else a [helper](Port::wait_as_helper).
 #[unsafe(no_mangle)]
-pub extern "C" fn everlock_wait(port: i64, millis: u32) -> i64 {
-    with_port(port, |port| port.wait(Duration::from_millis(millis.into())).into())
+pub extern "C" fn everlock_wait(port: i64, millis: u32, is_helper: bool) -> i64 {
+    let wait = if is_helper { Port::wait_as_helper } else { Port::wait };
+    with_port(port, |port| wait(port, Duration::from_millis(millis.into())).into())
 }
 
 /// Writes the events as JSON, and returns their length. If they need more room, the next call gets the same ones.

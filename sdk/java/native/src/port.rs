@@ -33,11 +33,12 @@ struct State {
     uncopied: Option<String>,
 }
 
-/// Wakes the collector.
+/// Wakes a helper if one waits, and otherwise the collector.
 #[derive(Default)]
 struct Bell {
     collector: Mutex<Collector>,
-    rung: Condvar,
+    for_collector: Condvar,
+    for_helper: Condvar,
 }
 
 #[derive(Default)]
@@ -51,7 +52,9 @@ struct Collector {
 impl Bell {
     fn ring(&self) {
         self.collector.lock().has_events = true;
-        self.rung.notify_one();
+        if !self.for_helper.notify_one() {
+            self.for_collector.notify_one();
+        }
     }
 }
 
@@ -122,8 +125,20 @@ impl Port {
     pub(crate) fn wait(&self, within: Duration) -> bool {
         let mut collector = self.bell.collector.lock();
         collector.is_waiting = true;
-        self.bell.rung.wait_while_for(&mut collector, |it| !it.has_events, within);
+        // The collector may just have handed out the result for which a helper waits.
+        self.bell.for_helper.notify_one();
+        self.bell.for_collector.wait_while_for(&mut collector, |it| !it.has_events, within);
         std::mem::take(&mut *collector).has_events
+    }
+
+    /// The same for a thread that expects the result of its own call soon, and collects in the collector's place. That
+    /// saves the passage between the two. It may return early.
+    pub(crate) fn wait_as_helper(&self, within: Duration) -> bool {
+        let mut collector = self.bell.collector.lock();
+        if !collector.has_events {
+            self.bell.for_helper.wait_for(&mut collector, within);
+        }
+        std::mem::take(&mut collector.has_events)
     }
 
     /// Returns the length of the events, and copies them if they fit.

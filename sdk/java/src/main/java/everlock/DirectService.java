@@ -13,7 +13,6 @@ import everlock.internal.hold.JobHolding;
 import everlock.internal.hold.ManualCalls;
 import everlock.internal.hold.Service;
 import everlock.internal.http.Reply;
-import java.util.concurrent.ExecutionException;
 
 /**
  * Gets locks from Redis through the native library, whose guards wait for them and renew them. What has no guard, such
@@ -48,7 +47,7 @@ final class DirectService implements Service {
 
     @Override
     public Holding acquireUninterruptibly(JsonObject request, long wait, HoldTimes times) {
-        return acquire(request, wait, times, call -> call.result().join());
+        return acquire(request, wait, times, Call::join);
     }
 
     private <E extends Exception> Holding acquire(JsonObject request, long wait, HoldTimes times, Wait<E> waiting)
@@ -96,16 +95,14 @@ final class DirectService implements Service {
 
     private static Call.Result awaitOrUndo(Call call) throws InterruptedException {
         try {
-            return call.result().get();
+            return call.get();
         } catch (InterruptedException e) {
             call.cancel();
             // The library ends a cancelled call at once, but may have handed out its lock before.
-            if (call.result().join().isSuccess()) {
-                call.finish("undo", "").result().join();
+            if (call.join().isSuccess()) {
+                call.finish("undo", "").join();
             }
             throw e;
-        } catch (ExecutionException e) {
-            throw new IllegalStateException("the result of a call never fails", e);
         }
     }
 

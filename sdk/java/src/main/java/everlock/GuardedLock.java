@@ -18,7 +18,6 @@ import everlock.internal.http.Reply;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.StreamSupport;
 
@@ -90,12 +89,7 @@ final class GuardedLock implements Holding {
         times.checkMove(time, Json.number(request, "minHold") - since.elapsed());
         requireHeld();
         timeLimit = Moment.now().plus(time);
-        Reply reply;
-        try {
-            reply = guard.change("setTimeLimit", Long.toString(time)).result().get().reply();
-        } catch (ExecutionException e) {
-            throw new IllegalStateException("the result of a call never fails", e);
-        }
+        Reply reply = guard.change("setTimeLimit", Long.toString(time)).get().reply();
         requireHeld();
         if (!reply.isSuccess()) {
             throw Refusals.of(reply, TimeLimit.unconfirmed(request, reply.failure()));
@@ -139,7 +133,7 @@ final class GuardedLock implements Holding {
         // A lock that is revoked is still on the nodes.
         Call release = outcome == null ? guard.finish("release", "")
                 : guard.finish("endRun", "{\"outcome\":\"" + outcome + "\"}");
-        Call.Result result = release.result().join();
+        Call.Result result = release.join();
         loss = loss != null ? loss : loss();
         if (loss != null) {
             recordStop(guard.end().join());

@@ -54,10 +54,11 @@ public final class Json {
     }
 
     public static Set<String> names(JsonObject request) {
-        var names = new HashSet<>(Set.of(text(request, "key")));
-        if (request.get("also") instanceof JsonArray others) {
-            others.forEach(other -> names.add(other.getAsString()));
+        if (!(request.get("also") instanceof JsonArray others)) {
+            return Set.of(text(request, "key"));
         }
+        var names = new HashSet<>(Set.of(text(request, "key")));
+        others.forEach(other -> names.add(other.getAsString()));
         return names;
     }
 

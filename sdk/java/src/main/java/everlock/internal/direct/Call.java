@@ -6,6 +6,7 @@ import everlock.internal.Json;
 import everlock.internal.Moment;
 import everlock.internal.http.Reply;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 
 /**
  * One call of the native library. If it gets a lock that the library renews, it also stands for that lock.
@@ -57,6 +58,22 @@ public final class Call {
     /** It never fails, and a cancelled call has one, too. */
     public CompletableFuture<Result> result() {
         return result;
+    }
+
+    /** Waits for the result, also in a thread that is interrupted. */
+    public Result join() {
+        port.collector.help(this);
+        return result.join();
+    }
+
+    /** Waits for the result. After an interruption, the call goes on. */
+    public Result get() throws InterruptedException {
+        port.collector.help(this);
+        try {
+            return result.get();
+        } catch (ExecutionException e) {
+            throw new IllegalStateException("the result of a call never fails", e);
+        }
     }
 
     /** For a lock: the cause of its loss, or null if it was released before. */

@@ -11,6 +11,7 @@ import java.lang.foreign.MemorySegment;
 import java.lang.ref.WeakReference;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
  * The daemon thread that hands out the events of one port, until that ends.
@@ -24,8 +25,11 @@ final class Collector implements Runnable {
     private static final int SLOW_TICKS = 3;
     /** A closed client that is still in use must not get new connections for each call. */
     private static final int LINGER_TICKS = 4;
+    /** A helper notices no interruption, and gains little if the server is further away. */
+    private static final int HELP_MILLIS = 2;
 
     private final Port port;
+    private final AtomicBoolean hasHelper = new AtomicBoolean();
     /** It is weak, so that an unreachable client ends, also if its provider of credentials refers to it. */
     private final WeakReference<Link> link;
     private MemorySegment buffer = Arena.ofAuto().allocate(1 << 14);
@@ -41,7 +45,7 @@ final class Collector implements Runnable {
     public void run() {
         try {
             long tickedAt = System.nanoTime();
-            for (long state; (state = Library.await(port.id, TICK_MILLIS)) >= 0;) {
+            for (long state; (state = Library.await(port.id, TICK_MILLIS, false)) >= 0;) {
                 if (state > 0 && !collect()) {
                     return;
                 }
@@ -55,8 +59,32 @@ final class Collector implements Runnable {
         }
     }
 
+    /**
+     * Lets the calling thread collect for a moment, until this call has its result. With a near server, the passage
+     * from the collector to that thread would take a third of the time.
+     */
+    void help(Call call) {
+        if (Thread.currentThread().isVirtual() || hasHelper.get() || !hasHelper.compareAndSet(false, true)) {
+            return;
+        }
+        try {
+            long began = System.nanoTime();
+            while (!call.result().isDone() && System.nanoTime() - began < HELP_MILLIS * 1_000_000L) {
+                if (Library.await(port.id, HELP_MILLIS, true) != 0 && !collect()) {
+                    return;
+                }
+            }
+        } catch (RuntimeException | Error e) {
+            // Some events may be lost.
+            port.fail();
+            throw e;
+        } finally {
+            hasHelper.set(false);
+        }
+    }
+
     /** Returns false if the port has ended. */
-    private boolean collect() {
+    private synchronized boolean collect() {
         // The library computes each validity later than this.
         Moment now = Moment.now();
         long length = Library.collect(port.id, buffer);

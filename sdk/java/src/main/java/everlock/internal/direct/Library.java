@@ -1,6 +1,7 @@
 package everlock.internal.direct;
 
 import static java.lang.foreign.ValueLayout.ADDRESS;
+import static java.lang.foreign.ValueLayout.JAVA_BOOLEAN;
 import static java.lang.foreign.ValueLayout.JAVA_BYTE;
 import static java.lang.foreign.ValueLayout.JAVA_INT;
 import static java.lang.foreign.ValueLayout.JAVA_LONG;
@@ -71,9 +72,9 @@ final class Library {
     }
 
     /** The only method that blocks, so a virtual thread must not call it. */
-    static long await(long port, int millis) {
+    static long await(long port, int millis, boolean isHelper) {
         try {
-            return (long) Handles.WAIT.invokeExact(port, millis);
+            return (long) Handles.WAIT.invokeExact(port, millis, isHelper);
         } catch (Throwable e) {
             throw unchecked(e);
         }
@@ -116,7 +117,7 @@ final class Library {
         static final MethodHandle OPEN = of("open", ADDRESS, JAVA_INT, ADDRESS, JAVA_INT);
         static final MethodHandle ORDER = of("order", JAVA_LONG, JAVA_INT, JAVA_INT, ADDRESS, JAVA_INT);
         static final MethodHandle REMAINING = of("remaining", JAVA_LONG, JAVA_INT);
-        static final MethodHandle WAIT = of("wait", JAVA_LONG, JAVA_INT);
+        static final MethodHandle WAIT = of("wait", JAVA_LONG, JAVA_INT, JAVA_BOOLEAN);
         static final MethodHandle COLLECT = of("collect", JAVA_LONG, ADDRESS, JAVA_INT);
         static final MethodHandle CLOSE = of("close", JAVA_LONG);
 

@@ -152,8 +152,8 @@ public final class Link implements Transport {
     private synchronized Port open(Port ended) {
         if (port == ended) {
             options.addProperty("hasStarted", hasConnected);
-            var opened = new Port(options.toString());
-            Thread thread = Threads.named("collector").newThread(new Collector(opened, this));
+            var opened = new Port(options.toString(), this);
+            Thread thread = Threads.named("collector").newThread(opened.collector);
             try {
                 thread.start();
             } catch (OutOfMemoryError e) {

@@ -25,13 +25,15 @@ final class Port {
             "everlock's native library has failed: see the standard error output");
 
     final long id;
+    final Collector collector;
     /** The calls without a result, and the locks. */
     private final Map<Integer, Call> calls = new ConcurrentHashMap<>();
     private final AtomicInteger numbers = new AtomicInteger();
     private final AtomicInteger users = new AtomicInteger();
 
-    Port(String options) {
+    Port(String options, Link link) {
         id = Library.open(options);
+        collector = new Collector(this, link);
     }
 
     /** Adds a user, unless the port has ended. */
