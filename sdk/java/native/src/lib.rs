@@ -4,7 +4,7 @@
 //! knows only by a number. So a call after its end gets an error, and touches no freed memory.
 //!
 //! Invariants:
-//! - Only [`everlock_wait`] blocks, so no other function pins a virtual thread for long.
+//! - Only [`everlock_wait`] waits for Redis or for time, so no other function pins a virtual thread for long.
 //! - No function keeps a pointer, and no panic leaves one.
 
 #![allow(unsafe_code, reason = "this file has all unsafe code of the crate")]

@@ -62,17 +62,23 @@ public final class Call {
 
     /** Waits for the result, also in a thread that is interrupted. */
     public Result join() {
-        port.collector.help(this);
-        return result.join();
+        try {
+            port.collector.beginWait(this);
+            return result.join();
+        } finally {
+            port.collector.endWait();
+        }
     }
 
     /** Waits for the result. After an interruption, the call goes on. */
     public Result get() throws InterruptedException {
-        port.collector.help(this);
         try {
+            port.collector.beginWait(this);
             return result.get();
         } catch (ExecutionException e) {
             throw new IllegalStateException("the result of a call never fails", e);
+        } finally {
+            port.collector.endWait();
         }
     }
 

@@ -11,7 +11,7 @@ import java.lang.foreign.MemorySegment;
 import java.lang.ref.WeakReference;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * The daemon thread that hands out the events of one port, until that ends.
@@ -29,7 +29,7 @@ final class Collector implements Runnable {
     private static final int HELP_MILLIS = 2;
 
     private final Port port;
-    private final AtomicBoolean hasHelper = new AtomicBoolean();
+    private final AtomicInteger waiters = new AtomicInteger();
     /** It is weak, so that an unreachable client ends, also if its provider of credentials refers to it. */
     private final WeakReference<Link> link;
     private MemorySegment buffer = Arena.ofAuto().allocate(1 << 14);
@@ -60,13 +60,20 @@ final class Collector implements Runnable {
     }
 
     /**
-     * Lets the calling thread collect for a moment, until this call has its result. With a near server, the passage
-     * from the collector to that thread would take a third of the time.
+     * Precedes each wait for a result, and {@link #endWait} must follow. A platform thread that waits alone collects
+     * for a moment itself, which saves the passage from the collector to that thread.
      */
-    void help(Call call) {
-        if (Thread.currentThread().isVirtual() || hasHelper.get() || !hasHelper.compareAndSet(false, true)) {
-            return;
+    void beginWait(Call call) {
+        if (waiters.incrementAndGet() == 1 && !Thread.currentThread().isVirtual()) {
+            help(call);
         }
+    }
+
+    void endWait() {
+        waiters.decrementAndGet();
+    }
+
+    private void help(Call call) {
         try {
             long began = System.nanoTime();
             while (!call.result().isDone() && System.nanoTime() - began < HELP_MILLIS * 1_000_000L) {
@@ -78,8 +85,6 @@ final class Collector implements Runnable {
             // Some events may be lost.
             port.fail();
             throw e;
-        } finally {
-            hasHelper.set(false);
         }
     }
 
