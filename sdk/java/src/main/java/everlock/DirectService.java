@@ -5,6 +5,7 @@ import everlock.internal.Arguments;
 import everlock.internal.Json;
 import everlock.internal.Moment;
 import everlock.internal.Quotes;
+import everlock.internal.Warnings;
 import everlock.internal.direct.Call;
 import everlock.internal.direct.Link;
 import everlock.internal.hold.HoldTimes;
@@ -135,6 +136,7 @@ final class DirectService implements Service {
     public void awaitUndos() {
         requests.awaitUndos();
         link.settle();
+        Warnings.flush();
     }
 
     @Override

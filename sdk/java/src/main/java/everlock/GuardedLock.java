@@ -134,6 +134,10 @@ final class GuardedLock implements Holding {
         Call release = outcome == null ? guard.finish("release", "")
                 : guard.finish("endRun", "{\"outcome\":\"" + outcome + "\"}");
         Call.Result result = release.join();
+        if (Json.longestMinimum(request) > 0) {
+            // The library warns if the minimum hold is lost, and a job's process may end right after this call.
+            Warnings.flush();
+        }
         loss = loss != null ? loss : loss();
         if (loss != null) {
             recordStop(guard.end().join());

@@ -1,12 +1,14 @@
 package everlock.internal;
 
 import com.google.gson.JsonObject;
-import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /** Writes to the logger {@code everlock}, and during the shutdown of the JVM also to standard error. */
 public final class Warnings {
-    private static CompletableFuture<?> lastLogged = CompletableFuture.completedFuture(null);
+    private static volatile CompletableFuture<?> lastLogged = CompletableFuture.completedFuture(null);
 
     private Warnings() {
     }
@@ -27,9 +29,20 @@ public final class Warnings {
     }
 
     /** Logs on another thread, but in the order of the calls, since a warning may take back an earlier one. */
-    public static synchronized void logLater(List<String> messages) {
+    public static synchronized void logLater(String message) {
         lastLogged = lastLogged.exceptionally(_ -> null)
-                .thenRunAsync(() -> messages.forEach(Warnings::log), action -> Threads.forAction(action).start());
+                .thenRunAsync(() -> log(message), action -> Threads.forAction(action).start());
+    }
+
+    /** Waits up to a second for the warnings of {@link #logLater}, which an exit would otherwise cut off. */
+    public static void flush() {
+        try {
+            lastLogged.get(1, TimeUnit.SECONDS);
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        } catch (ExecutionException | TimeoutException _) {
+            // A logger that fails or blocks must not hold up its caller.
+        }
     }
 
     private static boolean isShuttingDown() {

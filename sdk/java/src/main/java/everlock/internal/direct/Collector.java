@@ -9,8 +9,6 @@ import everlock.internal.Warnings;
 import java.lang.foreign.Arena;
 import java.lang.foreign.MemorySegment;
 import java.lang.ref.WeakReference;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /**
@@ -100,24 +98,20 @@ final class Collector implements Runnable {
         if (length < 0) {
             return false;
         }
-        List<String> warnings = new ArrayList<>();
         for (JsonElement event : JsonParser.parseString(Library.text(buffer, length)).getAsJsonArray()) {
-            handOut(event.getAsJsonArray(), now, warnings);
-        }
-        if (!warnings.isEmpty()) {
-            Warnings.logLater(warnings);
+            handOut(event.getAsJsonArray(), now);
         }
         return true;
     }
 
-    private void handOut(JsonArray event, Moment now, List<String> warnings) {
+    private void handOut(JsonArray event, Moment now) {
         int number = event.get(1).getAsInt();
         JsonElement value = event.get(2);
         switch (event.get(0).getAsString()) {
             case "done" -> port.end(number, new Call.Result(true, value, now));
             case "failed" -> port.end(number, new Call.Result(false, value, now));
             case "lost" -> port.lose(number, value.isJsonNull() ? Call.ABANDONED : value.getAsString());
-            case "warning" -> warnings.add(value.getAsJsonArray().get(0).getAsString());
+            case "warning" -> Warnings.logLater(value.getAsJsonArray().get(0).getAsString());
             default -> {
                 int question = value.getAsJsonArray().get(0).getAsInt();
                 String server = value.getAsJsonArray().get(1).getAsString();

@@ -172,7 +172,7 @@ public final class Link implements Transport {
         hasConnected = result.isSuccess();
         Reply reply = result.reply();
         if (!reply.isSuccess() && !reply.isTransient() && !isClosed) {
-            Threads.forAction(() -> Warnings.log("the client can't use Redis: " + reply.failure())).start();
+            Warnings.logLater("the client can't use Redis: " + reply.failure());
         }
     }
 }
