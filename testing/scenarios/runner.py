@@ -74,7 +74,8 @@ async def perform(title, names, situation, starts):
 
 async def main():
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
-    began, starts, plays = time.monotonic(), asyncio.Semaphore(os.cpu_count()), []
+    # The starts of clients leave half of the cores to the situations that are under way.
+    began, starts, plays = time.monotonic(), asyncio.Semaphore(max(os.cpu_count() // 2, 1)), []
     words, chosen = sys.argv[2:], situations.SITUATIONS
     if words[:1] == ["--recipes"]:
         words, chosen = words[1:], setups.SITUATIONS + standbys.SITUATIONS
