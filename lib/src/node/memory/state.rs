@@ -101,6 +101,12 @@ impl NodeState {
         self.marker.as_deref()
     }
 
+    /// Whether a sequence number is so far ahead of this node's clock that a release with it leaves no tombstone.
+    #[cfg(feature = "test-util")]
+    pub fn is_beyond_lead(&self, number: u64, now: WallTime) -> bool {
+        is_beyond_lead(number, now, self.stored_marker())
+    }
+
     /// The number of locks that are held at `now`.
     pub fn locks(&self, now: WallTime) -> usize {
         let locks = self.locks.values();
@@ -1751,6 +1757,11 @@ fn unexpected() -> Vote {
 
 fn id_of(owner: &OwnerId, is_upgrade: bool) -> ShareId {
     (owner.as_str().into(), is_upgrade)
+}
+
+/// Such a sequence number is from a wrong clock, either the client's or this node's.
+fn is_beyond_lead(number: u64, now: WallTime, marker: Option<&StoredMarker>) -> bool {
+    number > now.plus(marker.map_or(TOKEN_LEAD, StoredMarker::token_lead)).as_micros()
 }
 
 fn takes_cutoff(reading: &Reading<'_>, cutoff: u64) -> bool {

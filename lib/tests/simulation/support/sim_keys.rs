@@ -53,6 +53,11 @@ impl SimNode {
             _ => {}
         }
         match (command, vote) {
+            // The node takes such a number for that of a wrong clock, and must not let it refuse the next lock's copy.
+            (
+                Op::Release { up_to, .. } | Op::ReleaseShare { up_to, .. },
+                Vote::Absent | Vote::Held { .. },
+            ) if self.memory.read(|data, now| data.is_beyond_lead(*up_to, now)) => {}
             (
                 Op::Release { up_to, .. }
                 | Op::ReleaseShare { up_to, .. }

@@ -284,8 +284,7 @@ impl Tombstones {
         tombstone: Entry,
         life: Duration,
     ) {
-        let lead = reading.marker.map_or(TOKEN_LEAD, StoredMarker::token_lead).max(TOKEN_LEAD);
-        if tombstone.number() <= reading.time.plus(lead).as_micros() {
+        if !super::is_beyond_lead(tombstone.number(), reading.time, reading.marker) {
             self.store(reading.time, &of.key(lock), tombstone, life);
         }
     }
