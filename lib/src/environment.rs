@@ -79,8 +79,14 @@ impl Environment {
     }
 
     /// Tells the observer that a guard or a lease has lost its lock.
-    pub(crate) fn report_loss(&self, name: &str, reason: LossReason, held: Duration) {
+    pub(crate) fn report_loss(
+        &self,
+        name: &str,
+        reason: LossReason,
+        held: Duration,
+        is_in_failover: bool,
+    ) {
         self.event(&Event::Lost { reason, held });
-        self.event(&Event::LockLost { name, reason, held });
+        self.event(&Event::LockLost { name, reason, held, is_in_failover });
     }
 }

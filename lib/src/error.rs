@@ -305,7 +305,7 @@ pub enum ConfigError {
          after another parameter, and before any #), or 60s with Sentinel. If it has lost its data, give init its earlier \
          maximum lease, which is 5m unless you have chosen another. For several servers, run `everlock cluster init` with \
          their earlier limits. New locks then pause once. If the servers are new, `everlock cluster init --new` with your \
-         URLs skips that pause"
+         URLs skips that pause. On a laptop or in tests, add `?init=test`, which has no pause but is not safe in production"
     )]
     NotInitialised,
     /// Nodes that don't answer are needed to initialise the cluster.

@@ -355,7 +355,7 @@ impl Guard {
     fn outcome(&self, said: RunOutcome) -> RunOutcome {
         self.held.loss().map_or(said, |cause| {
             RunOutcome::Stopped(match cause {
-                LossCause::Expired | LossCause::Gone => StopReason::Lost,
+                LossCause::Expired | LossCause::FailedOver | LossCause::Gone => StopReason::Lost,
                 LossCause::Revoked => StopReason::Revoked,
                 LossCause::TimeLimit | LossCause::MaxHold => StopReason::HeldTooLong,
             })
@@ -603,6 +603,7 @@ impl Held {
             LossReason::Gone => LossCause::Gone,
             LossReason::HeldTooLong if self.has_max_hold => LossCause::MaxHold,
             LossReason::HeldTooLong => LossCause::TimeLimit,
+            LossReason::Expired if loss.is_in_failover => LossCause::FailedOver,
             LossReason::Expired => LossCause::Expired,
         })
     }
@@ -633,6 +634,8 @@ impl Deref for Held {
 pub enum LossCause {
     /// No renewal has succeeded in time, or the lock is not renewed.
     Expired,
+    /// It could not be renewed, because the only node has failed over.
+    FailedOver,
     /// The nodes no longer have it, or a later request has its owner id.
     Gone,
     /// An operator has revoked it.
@@ -666,12 +669,18 @@ trait Control: Send + Sync {
 struct Loss {
     reason: LossReason,
     is_revoked: bool,
+    /// Whether it has expired because the only node has failed over.
+    is_in_failover: bool,
 }
 
 impl Loss {
-    const EXPIRED: Self = Self { reason: LossReason::Expired, is_revoked: false };
-    const GONE: Self = Self { reason: LossReason::Gone, is_revoked: false };
-    const REVOKED: Self = Self { reason: LossReason::Gone, is_revoked: true };
+    const EXPIRED: Self = Self::of(LossReason::Expired);
+    const GONE: Self = Self::of(LossReason::Gone);
+    const REVOKED: Self = Self { is_revoked: true, ..Self::GONE };
+
+    const fn of(reason: LossReason) -> Self {
+        Self { reason, is_revoked: false, is_in_failover: false }
+    }
 }
 
 /// Tells the work how its acquisition has ended.

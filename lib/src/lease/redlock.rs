@@ -182,7 +182,7 @@ impl Backend for RedlockBackend {
 
     fn report_loss(&self, reason: LossReason, held: Duration) {
         self.is_lost.store(true, Ordering::Relaxed);
-        self.client.group().env.report_loss(self.options.name(), reason, held);
+        self.client.group().env.report_loss(self.options.name(), reason, held, false);
     }
 }
 

@@ -231,6 +231,8 @@ pub enum Event<'a> {
         reason: LossReason,
         /// How long the lock was held.
         held: Duration,
+        /// Whether a guard's lock could not be renewed, because the only node has failed over.
+        is_in_failover: bool,
     },
     /// A renewal of certificates has gone wrong. Either a file can't be used, so that its last good content stays in
     /// use, or the certificate of a server is not accepted any more. A client reports a problem once while it lasts.

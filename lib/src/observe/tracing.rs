@@ -72,9 +72,10 @@ impl TracingObserver {
 
     fn warn(&self, warning: Warning<'_>) {
         match warning {
-            Warning::LockLost { name, reason, held } => {
+            Warning::LockLost { name, reason, held, is_in_failover } => {
                 let lock = (!self.hides_names).then_some(debug(name));
-                warn!(target: TARGET, ?reason, ?held, lock, "lock lost");
+                let cause = is_in_failover.then_some("Redis has failed over");
+                warn!(target: TARGET, ?reason, ?held, lock, cause, "lock lost");
             }
             Warning::ForceReleasing { acquisition } => {
                 let acquisition = acquisition.map(|acquisition| acquisition.to_string());

@@ -24,6 +24,7 @@ pub enum Warning<'a> {
         name: &'a str,
         reason: LossReason,
         held: Duration,
+        is_in_failover: bool,
     },
     ForceReleasing {
         acquisition: Option<Acquisition>,
@@ -81,7 +82,9 @@ impl Reported {
         let is_news = self.is_news(event);
         let notice = |text| Warning::Notice { node: None, text };
         Some(match *event {
-            Event::LockLost { name, reason, held } => Warning::LockLost { name, reason, held },
+            Event::LockLost { name, reason, held, is_in_failover } => {
+                Warning::LockLost { name, reason, held, is_in_failover }
+            }
             Event::ForceReleasing { acquisition } => Warning::ForceReleasing { acquisition },
             Event::Revoking { acquisition, held } => Warning::Revoking { acquisition, held },
             Event::MinHoldLost => notice("a minimum hold is lost, so its job can run again"),

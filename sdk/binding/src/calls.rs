@@ -258,7 +258,7 @@ impl Calls {
         self.locks.get(&lock).map_or_default(|it| it.held.remaining())
     }
 
-    /// Why a lock is lost, if it is: `expired`, `gone`, `revoked`, `time_limit` or `max_hold`.
+    /// Why a lock is lost, if it is: `expired`, `failed_over`, `gone`, `revoked`, `time_limit` or `max_hold`.
     pub fn loss(&self, lock: u32) -> Option<&'static str> {
         self.locks.get(&lock)?.held.loss().map(Into::into)
     }

@@ -31,8 +31,11 @@ impl<F: Fn(String) + Send + Sync> Observer for Warnings<F> {
 
 fn sentence(warning: Warning<'_>) -> String {
     match warning {
-        Warning::LockLost { name, reason, held } => {
+        Warning::LockLost { name, reason, held, is_in_failover } => {
             let why = match reason {
+                LossReason::Expired if is_in_failover => {
+                    "Redis has failed over, so it could not be renewed"
+                }
                 LossReason::Expired => "it has expired before it was renewed",
                 LossReason::Gone => "it is gone from the servers, or was revoked",
                 LossReason::HeldTooLong => "it was held for its maximum time",

@@ -28,6 +28,7 @@ const GONE: ReadonlySet<string> = new Set(["not_held", "held_by_another", "revok
 
 const REASONS: Readonly<Record<LossCause, string>> = {
   expired: "it could not be renewed before its lease ended",
+  failed_over: "Redis has failed over, so it could not be renewed",
   gone: "it does not exist any more: it has expired, or another call has released it or taken it over with its uuid",
   revoked: "it was revoked: end the work, and then release it",
   time_limit: REACHED,
@@ -343,7 +344,7 @@ export class NativeHold implements Acquisition, Holder {
 
 /** The error that a renewal over HTTP would have got. */
 function causeOf(cause: LossCause): EverlockError | undefined {
-  if (cause === "expired") {
+  if (cause === "expired" || cause === "failed_over") {
     return new UnavailableError("unavailable", "no quorum of the servers has confirmed a renewal in time", { ambiguous: true });
   }
   return cause === "revoked" || cause === "gone" ? new NotHeldError(cause === "gone" ? "not_held" : cause, REASONS[cause]) : undefined;

@@ -12,7 +12,7 @@ export type Operation = "acquire" | "lock" | "extend" | "release" | "status" | "
 export type Change = "extend" | "setTimeLimit" | "upgrade" | "downgrade" | "release" | "releaseOnNodes";
 
 /** Why a lock is lost. */
-export type LossCause = "expired" | "gone" | "revoked" | "time_limit" | "max_hold";
+export type LossCause = "expired" | "failed_over" | "gone" | "revoked" | "time_limit" | "max_hold";
 
 /** The library, for one evaluation of this package. */
 export interface NativePort {

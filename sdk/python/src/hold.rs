@@ -269,6 +269,11 @@ impl Hold {
         self.guarded.get().is_some_and(|it| it.held.loss() == Some(LossCause::TimeLimit))
     }
 
+    /// Whether it was lost because the only server has failed over.
+    fn is_lost_in_failover(&self) -> bool {
+        self.guarded.get().is_some_and(|it| it.held.loss() == Some(LossCause::FailedOver))
+    }
+
     fn set_time_limit(&self, seconds: f64) -> PyResult<Call> {
         let Guarded { runtime, held, .. } = self.guarded()?;
         let held = held.clone();

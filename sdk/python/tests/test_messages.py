@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ import redis
 
 import everlock
 from everlock.redis_py import AsyncLocks, Locks
-from servers import PATIENCE, Server, until
+from servers import EVERLOCK, PATIENCE, Server, until
 
 SNAPSHOTS = (Path(__file__).parents[3] / "proxy/tests/it/messages/messages.txt").read_text(encoding="utf-8")
 
@@ -115,3 +116,18 @@ def test_a_holder_names_its_process_unless_that_is_turned_off():
             with locks.lock("job"):
                 status = locks.status("job")
                 assert (status.holders[0].note, status.paused_for) == (note, None)
+
+
+def test_a_lock_that_is_lost_in_a_failover_names_it(caplog):
+    with Server("--repl-diskless-sync-delay", "0") as server, Server("--replicaof", *server.address) as replica:
+        until(lambda: replica.redis.info("replication")["master_link_status"] == "up")
+        url = f"{server.url}?init=10s"
+        subprocess.run([EVERLOCK, "cluster", "init", "--new", "--node", url], check=True)
+        lock = everlock.Client(url, node_timeout=2).lock("job", lease=6)
+        with pytest.raises(everlock.LockLost, match="Redis has failed over"), lock as held:
+            replica.redis.replicaof("no", "one")
+            # An empty server takes over the address, and nobody can tell whether the replica grants locks.
+            server.close()
+            server.start()
+            until(lambda: not held.remaining())
+        until(lambda: re.search(r"is lost after .*: Redis has failed over", caplog.text))

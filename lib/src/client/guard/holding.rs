@@ -85,13 +85,17 @@ impl Holding {
     }
 
     /// Changes the reason of an expiry to `HeldTooLong` if the lock has reached its time limit, so that it does not
-    /// look like an outage.
+    /// look like an outage. Otherwise it notes whether a failover has caused the expiry.
     fn explain(&self, term: &Term, loss: Loss) -> Loss {
         let (leases, end) =
             (self.renewer.group.leases(self.options.lease), term.grant.valid_until());
-        let is_at_limit = loss.reason == LossReason::Expired
-            && self.limit.time().is_some_and(|limit| limit.is_reached(leases, end));
-        if is_at_limit { Loss { reason: LossReason::HeldTooLong, ..loss } } else { loss }
+        if loss.reason != LossReason::Expired {
+            loss
+        } else if self.limit.time().is_some_and(|limit| limit.is_reached(leases, end)) {
+            Loss { reason: LossReason::HeldTooLong, ..loss }
+        } else {
+            Loss { is_in_failover: term.renewals.has_met_failover(), ..loss }
+        }
     }
 
     /// Ends the acquisition, since this term has lost the lock. Does nothing if the term is over.
@@ -250,6 +254,7 @@ impl Holding {
             term.grant.resource().as_str(),
             loss.reason,
             self.age(term.since),
+            loss.is_in_failover,
         );
     }
 
@@ -506,7 +511,7 @@ impl Control for Holding {
             return None;
         }
         let ended = term.renewals.end(&term.grant, self.renewer.group.now());
-        let loss = ended.err().map_or(Loss::EXPIRED, |reason| Loss { reason, is_revoked: false });
+        let loss = ended.err().map_or(Loss::EXPIRED, Loss::of);
         // A release or a conversion also ends the validity, but ends the term first. So this is an expiry only if the
         // term is still the present one.
         let is_present = self.state.lock().holds(&term);
@@ -550,7 +555,7 @@ impl Sleeper for Term {
         if let Err(reason) = end
             && let Some(hold) = self.hold.upgrade()
         {
-            hold.expire(&self, Loss { reason, is_revoked: false });
+            hold.expire(&self, Loss::of(reason));
         }
         let_go(self);
         end.ok()

@@ -23,6 +23,7 @@ use crate::config::MIN_LEASE;
 use crate::error::{ConfigError, Error};
 use crate::protocol::op::NewLease;
 use crate::protocol::validity::{Drift, Limit, LossReason, Pace, TimeLimit, within_max_hold};
+use crate::protocol::vote::{FaultKind, Vote};
 use crate::protocol::want::Want;
 use crate::runtime::renewal::{Alarm, Alarms, Renewal, RenewalAction, Renewed, Sleeper};
 use crate::runtime::thread::let_go;
@@ -181,6 +182,8 @@ pub(super) struct Renewals {
     since: Moment,
     /// The start of the last renewal that has succeeded.
     confirmed: Mutex<Option<Moment>>,
+    /// Whether a renewal was refused since then, because the node has failed over.
+    has_met_failover: AtomicBool,
     /// The end of the maximum hold. It is set only if the first lease was lengthened to cover a minimum hold. That long
     /// lease must delay neither the renewal that would notice a loss, nor the end of the lock after its maximum hold.
     limit: Option<Moment>,
@@ -209,8 +212,9 @@ impl Renewals {
         let age = if grant.validity.is_of_first_section() { age } else { Duration::ZERO };
         let limit = not_after.filter(|_| covers_minimum);
         let is_renewed = options.is_renewed;
+        let (confirmed, has_met_failover) = Default::default();
         let renewals =
-            Self { renewal, lease, is_renewed, since, confirmed: Mutex::default(), limit };
+            Self { renewal, lease, is_renewed, since, confirmed, has_met_failover, limit };
         let first = renewals.follow(grant, age, now);
         (renewals, first)
     }
@@ -256,7 +260,9 @@ impl Renewals {
             Err(LossReason::Expired) if grant.is_valid() => {
                 Ok(self.follow(grant, Duration::ZERO, clock.now()))
             }
-            Err(reason) => Err(Loss { reason, is_revoked: is_revoked.load(Ordering::Relaxed) }),
+            Err(reason) => {
+                Err(Loss { is_revoked: is_revoked.load(Ordering::Relaxed), ..Loss::of(reason) })
+            }
         }
     }
 
@@ -269,9 +275,19 @@ impl Renewals {
     ) -> Result<Extension, Error> {
         let (leases, started) = (renewer.group.leases(self.lease), renewer.group.now());
         let cut = limit.map(|it| it.lease(leases, grant.valid_until(), started));
-        let extension = renewer.renew(grant, cut.unwrap_or(self.lease)).await?;
+        let extension = renewer.renew(grant, cut.unwrap_or(self.lease)).await;
+        if extension.as_ref().is_err_and(shows_failover) {
+            self.has_met_failover.store(true, Ordering::Relaxed);
+        }
+        let extension = extension?;
+        self.has_met_failover.store(false, Ordering::Relaxed);
         *self.confirmed.lock() = Some(started);
         Ok(extension)
+    }
+
+    /// Whether the lock could not be renewed because the node has failed over.
+    pub(super) fn has_met_failover(&self) -> bool {
+        self.has_met_failover.load(Ordering::Relaxed)
     }
 
     /// Sends an extension that the holder has asked for. It does not reach beyond a time limit, but outlasts a maximum
@@ -343,6 +359,13 @@ fn outcome(result: Result<Extension, Error>, grant: &Grant, is_revoked: &AtomicB
         }
         Err(None) => Renewed::Unknown,
     }
+}
+
+/// Whether the only node keeps no holders, since its old server may still grant locks.
+fn shows_failover(error: &Error) -> bool {
+    let mut votes = error.report().into_iter().flat_map(|report| &report.nodes);
+    votes
+        .any(|(_, vote)| matches!(vote, Some(Vote::Failed(it)) if it.kind == FaultKind::FailedOver))
 }
 
 /// The loss that the error of a renewal shows.

@@ -574,7 +574,8 @@ pub fn not_initialised(urls: &[String]) -> String {
     format!(
         "Redis is not initialised: it is new, or has lost its data. If it is new, {advice}: new locks then pause once, \
          for about {pause}. To skip that pause, run `everlock cluster init --new --node '{new_url}'`{secrets}. If it \
-         has lost its data, give init its earlier maximum lease instead, which is 5m unless you have chosen another"
+         has lost its data, give init its earlier maximum lease instead, which is 5m unless you have chosen another. \
+         On a laptop or in tests, write `init=test`, which has no pause but is not safe in production"
     )
 }
 

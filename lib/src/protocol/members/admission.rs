@@ -19,6 +19,7 @@ pub(crate) const UNCHECKED_REPLICA: &str = "it has a replica, but its INFO respo
 
 /// A server's description of itself.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct ServerFacts {
     /// The random id of this run of the server.
     pub run_id: String,
@@ -37,6 +38,8 @@ pub struct ServerFacts {
     /// Whether it writes everything to disk before it answers, and has loaded all of that at its start; `None` if that
     /// can't be read.
     pub durable: Option<bool>,
+    /// Whether it has an append-only file, however often it syncs that.
+    pub appends: bool,
     /// How many replicas it has.
     pub replicas: u64,
     /// Whether it was a replica once, in this run or an earlier one.

@@ -31,6 +31,8 @@ pub(super) struct AssessedServer {
     pub(super) replicas: Option<u64>,
     /// Whether it votes right after a restart.
     pub(super) keeps_data: bool,
+    /// Whether it restarts from an append-only file, and not from a snapshot.
+    pub(super) appends: bool,
     /// Whether it has evicted keys, and may go on. It then often has no vote.
     pub(super) evicts: bool,
     /// Whether Sentinels name it.
@@ -162,7 +164,7 @@ impl Deployment {
 
     /// The pause that also outlasts an old server, and when it applies.
     fn longer_pause(&self, server: &AssessedServer, condition: &str) -> String {
-        format!("for {} instead if {condition}", shown(self.pause() + server.added_wait))
+        format!("for {} if {condition}", shown(self.pause() + server.added_wait))
     }
 
     /// Each kind of deployment returns the number of servers that may fail.
@@ -351,8 +353,11 @@ impl Deployment {
         } else {
             "a restart, a failover, an eviction or a loss of data"
         };
-        said.pauses.push(format!("for {} after {after}", shown(self.pause())));
-        if server.outwaited().is_some() && !self.has_short_wait() {
+        let may_be_longer = server.outwaited().is_some() && !self.has_short_wait();
+        let unless =
+            if may_be_longer { ", unless an old server may still grant locks" } else { "" };
+        said.pauses.push(format!("for {} after {after}{unless}", shown(self.pause())));
+        if may_be_longer {
             let condition = if server.replicates && self.counts_on_evidence(server) {
                 "it has failed over or restarted, and the old primary or a replica does not follow it afterwards"
             } else if server.replicates || server.has_sentinels {
@@ -397,6 +402,9 @@ impl Deployment {
                 survives("a short restart or a flush");
                 "holders, in a restart if the server has served a replica or `redis-cli --rdb` before"
             }
+        } else if server.appends {
+            survives("a short restart or a flush");
+            "holders, in a failover"
         } else if server.replicates {
             // After a restart from a snapshot with a replication id, the server looks like a promoted replica.
             survives("a flush, or a short restart that loads no snapshot");

@@ -205,6 +205,7 @@ impl ClusterState {
                     && facts.is_some_and(|it| {
                         it.survives_restart() && it.replicas == 0 && it.evicts().is_none()
                     }),
+                appends: facts.is_some_and(|it| it.appends),
                 has_sentinels,
                 unfenced_url: (!own.states_fence() && !has_sentinels).then(|| url.clone()),
                 stale_time: (!is_fenced).then(|| own.stale_time()),

@@ -48,7 +48,7 @@ async fn a_url_with_too_few_sentinels_is_reported_until_the_advice_is_followed()
     initialised(&all, "30s").await;
     let status = async |url: &str| succeeds(&format!("cluster status --node {url}")).await;
     let lock = async |url: &str| succeeds(&format!("lock k --node {url} -- true")).await;
-    for part in ["the URL lists too few Sentinels", "for 3m 2s instead"] {
+    for part in ["the URL lists too few Sentinels", "for 3m 2s if"] {
         assert_says(&status(&one).await, part);
         assert!(!status(&all).await.contains(part));
     }
@@ -92,7 +92,18 @@ async fn the_status_says_for_how_long_clients_may_reach_an_old_primary() {
         let (_replica, url) = (replica_of(&server).await, initialised(&server.url(), time).await);
         let status = succeeds(&format!("cluster status --node {url}")).await;
         assert_says(&status, &format!("to an old server within {tolerated};"));
-        assert_says(&status, &format!("pauses: for {pause} instead if it has failed over"));
+        assert_says(&status, &format!("pauses: for {pause} if it has failed over"));
+        assert_says(&status, "a loss of data, unless an old server may still grant locks");
+    }
+}
+
+#[tokio::test]
+async fn the_status_advises_an_append_only_file_only_to_a_server_without_one() {
+    for (setting, is_advised) in [("no", true), ("yes", false)] {
+        let server = RedisServer::builder().config("appendonly", setting).start();
+        succeeds(&format!("cluster init --new --format 4 --node {}", server.url())).await;
+        let status = succeeds(&format!("cluster status --node {}", server.url())).await;
+        assert_eq!(status.contains("`appendonly yes`"), is_advised, "{status}");
     }
 }
 

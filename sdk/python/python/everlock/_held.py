@@ -210,6 +210,8 @@ class Held(_native.HeldBase):
     def _describe_loss(self, error: LockLost) -> str:
         if self._hold.is_at_time_limit():
             return f"{self._names()}: the lock has ended at its time limit"
+        if self._hold.is_lost_in_failover():
+            return f"{self._names()}: the lock was lost: Redis has failed over, so it could not be renewed"
         return f"{self._names()}: {'the lock was revoked' if self._hold.is_revoked() else error}"
 
     def _report(self, error: LockLost | Unavailable, shutdown: str | None) -> None:

@@ -146,6 +146,7 @@ impl<'a> Info<'a> {
             uptime_secs: self.number("uptime_in_seconds"),
             eviction: self.field("maxmemory_policy").map(ToOwned::to_owned),
             durable: None,
+            appends: self.field("aof_enabled") == Some("1"),
             replicas: self.number("connected_slaves"),
             promoted: self.promotion().is_some(),
         }

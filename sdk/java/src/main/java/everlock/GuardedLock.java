@@ -198,6 +198,7 @@ final class GuardedLock implements Holding {
             case "time_limit" -> TimeLimit.REACHED;
             case "max_hold" -> "its validity has ended: maxHold is over";
             case "expired" -> "its validity has ended: no renewal has succeeded in time";
+            case "failed_over" -> "its validity has ended: Redis has failed over, so it could not be renewed";
             case "revoked" -> "an operator has revoked it (revoked)";
             case "gone" -> "the servers no longer have it (not_held)";
             default -> "its renewals have stopped, since the JVM stood still for two leases, or its client has failed";
