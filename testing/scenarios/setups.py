@@ -176,7 +176,8 @@ async def meet_fault(row, setup, stage):
     await stage.each(lambda client: client.gets("held", wait=10))
     # The worst time for a fault is just before the libraries renew.
     await sleep(lease / 3 - 1)
-    assert await gets(rival, "before")
+    answer = await rival.post("acquire", "before", wait=0, lease=500)
+    assert answer["acquired"], answer
     began = time.monotonic()
     await anext(steps)
     back, rest, grants = time.monotonic(), asyncio.ensure_future(anext(steps, None)), []
