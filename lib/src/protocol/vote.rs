@@ -379,7 +379,9 @@ impl Fault {
                 Some("check the address, and that Redis runs")
             }
             FaultKind::Timeout => Some("check the network, and the load of both machines"),
-            FaultKind::ReadOnly => Some("give the address of its primary"),
+            FaultKind::ReadOnly => {
+                Some("give the address of its primary, or wait for the end of a failover")
+            }
             _ => None,
         }
     }

@@ -102,8 +102,8 @@ fn shortened(extra: Duration) -> Option<String> {
     (extra.as_secs() > 0).then(|| {
         let extra = shown(Duration::from_secs(extra.as_secs()));
         format!(
-            "up to {extra} longer after a loss of data now, since earlier leases rely on the recovery wait from \
-             before it was shortened, or may be held on an old server; this time runs down to zero"
+            "up to {extra} longer after a further loss of data within that time, since an old server may still hold \
+             locks, or earlier leases rely on a longer recovery wait"
         )
     })
 }

@@ -293,8 +293,9 @@ pub(crate) const LOGIN: &str = "check the user and the password";
 /// It replaces [`LOGIN`]. Lettuce and others read the text before the `@` as the password, so that is never shown.
 pub(crate) const NO_PASSWORD: &str = "the login has a user but no password, which in a URL must follow a colon. If the \
     URL has only the password, write :PASSWORD@HOST:PORT after its scheme";
-const KEYS: &str = "permit the keys everlock~* and those of the locks, as with `~everlock~* ~Evermind*`. If nothing \
-                    has ever locked there, a ?prefix= in the URL that the user may access is enough";
+const KEYS: &str = "permit the keys everlock~* and those of the locks, as with `~everlock~* ~Evermind*`, or all keys \
+                    that begin with the URL's prefix if it has one. If nothing has ever locked there, a ?prefix= in \
+                    the URL that the user may access is enough";
 
 pub(crate) const REMEDY: &str =
     "use Redis 6.2 or later, or Valkey, without renamed or disabled commands";

@@ -10,7 +10,8 @@ use crate::protocol::vote::Fault;
 use crate::time::WallTime;
 
 /// The problem of a server that may be the primary soon, or whose address may lead to it soon.
-pub const IS_REPLICA: &str = "it is a replica: give the address of its primary";
+pub const IS_REPLICA: &str =
+    "it is a replica: give the address of its primary, or wait for the end of a failover";
 
 /// The problem of a server whose failover may change nothing that a client can see.
 pub(crate) const UNCHECKED_REPLICA: &str = "it has a replica, but its INFO response has no replication id, so a \

@@ -172,8 +172,8 @@ fn show_plan(plan: &MovePlan, is_dry_run: bool) -> ExitCode {
             format!("{locks} would move; this dry run has changed nothing")
         }
         Some(locks) => format!(
-            "the new nodes are prepared for {locks}: start their proxies, stop all clients of the old \
-             nodes, and repeat this command without --prepare"
+            "the new nodes are prepared for {locks}: start their proxies if you use any, stop all clients of \
+             the old nodes, and repeat this command without --prepare"
         ),
     }];
     if !plan.wait.is_zero() {

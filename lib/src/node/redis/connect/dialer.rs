@@ -302,7 +302,7 @@ impl Dialer {
                 "the password begins or ends with white space, which counts as a part of it"
             }
             FaultKind::Unreachable if self.tls.is_none() && error.is_connection_dropped() => {
-                "if the server expects TLS, write rediss in the URL"
+                "if the server expects TLS, write rediss in the URL. Otherwise it may be down behind a load balancer"
             }
             _ => return fault,
         };
