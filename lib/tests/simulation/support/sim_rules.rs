@@ -51,7 +51,10 @@ impl Rule {
                 terms.shared_owners && terms.resources == 1 && is_delayed && are_single
             }
             Self::Guard => has(NodeFault::Amnesia) || is_rolling,
-            Self::ClockGuard => has(NodeFault::ClockJumped),
+            // The holder must have a bare quorum when the clock jumps, so its request to the third node must get lost.
+            Self::ClockGuard => {
+                has(NodeFault::ClockJumped) && terms.nodes == 3 && terms.odds[3] >= 20
+            }
             Self::Generations => is_rolling,
             // A rival must ask while the holder makes no copies, and that must last until two nodes were emptied.
             Self::Rebuild => is_rolling && terms.nodes == 3 && terms.max_lease >= ms(5_000),
