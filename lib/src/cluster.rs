@@ -156,11 +156,13 @@ impl Cluster {
     /// permits, tokens and guards. It is safe to call this while clients run, by several processes at once, and again
     /// after a crash. If the future is dropped, the next call continues.
     ///
+    /// While a client of 0.10.0 is connected, a single server gets only format 4, so that this client keeps its locks.
+    ///
     /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
     /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
     /// `SCAN` and `ZSCAN`.
     pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to(self.highest_format()).await
+        self.upgrade_to(initialising::default_format(self).await).await
     }
 
     /// Like [`Cluster::upgrade`], to this format: 3, or up to 5 for a single node. A later format stays.
@@ -178,7 +180,7 @@ impl Cluster {
     /// Returns what [`Cluster::upgrade`] would do now, and upgrades nothing. Like each client, this guards nodes
     /// of the current format that may have lost data.
     pub async fn upgrade_dry_run(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to_dry_run(self.highest_format()).await
+        self.upgrade_to_dry_run(initialising::default_format(self).await).await
     }
 
     /// Like [`Cluster::upgrade_dry_run`], for [`Cluster::upgrade_to`].
@@ -246,7 +248,7 @@ impl Cluster {
         &*self.maintenance.clock
     }
 
-    /// The format that a new cluster of these nodes gets, and that an upgrade leads to.
+    /// The highest format that these nodes can have.
     const fn highest_format(&self) -> u32 {
         if self.is_single_server { NEWEST_FORMAT } else { FORMAT }
     }

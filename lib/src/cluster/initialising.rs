@@ -183,7 +183,7 @@ async fn may_have_evicted_marker(group: &Cluster, markers: &[Option<Marked>]) ->
 }
 
 /// The highest format that no connected client refuses. The server may be one that has just lost its data.
-async fn default_format(group: &Cluster) -> u32 {
+pub(super) async fn default_format(group: &Cluster) -> u32 {
     let asked = async { group.nodes()[0].server().await.ok()??.has_client_of_format_4().await };
     let is_refused =
         group.is_single_server && tokio::time::timeout(STEP_TIMEOUT, asked).await == Ok(Some(true));

@@ -25,7 +25,7 @@ pub(in crate::command) struct UpgradeArgs {
     nodes: NodeAccess,
     /// The format to upgrade to. With 4, holders outlive most restarts of a single server. With 5,
     /// they also outlive planned failovers, but clients of 0.10.0 refuse the server
-    /// [default: 5 for a single server, otherwise 3]
+    /// [default: 3 for several servers; for one, 5, or 4 while a client of 0.10.0 is connected]
     #[arg(long, value_name = "N")]
     format: Option<u32>,
     /// Show what the upgrade would do, and upgrade nothing
@@ -45,7 +45,7 @@ impl UpgradeArgs {
             (Some(format), false) => cluster.upgrade_to(format).await?,
             (Some(format), true) => cluster.upgrade_to_dry_run(format).await?,
         };
-        let warning = old_clients(&upgrade, cluster.clients().await, self.dry_run);
+        let warning = old_clients(&upgrade, cluster.clients().await, self.format, self.dry_run);
         print(&upgrade, self.dry_run, cluster.nodes().is_empty());
         if let Some(warning) = warning {
             print_stderr(&format!("warning: {warning}"));
@@ -96,7 +96,7 @@ impl UpgradeRow {
             NodeUpgrade::Upgraded { from: from @ 3.., .. } => {
                 row.from = Some(*from);
                 let verb = if dry_run { "would be upgraded" } else { "upgraded" };
-                ("upgraded", format!("{verb} from format {from}"))
+                ("upgraded", format!("{verb} from format {from} to {format}"))
             }
             NodeUpgrade::Upgraded { from, locks, tokens, .. } => {
                 (row.from, row.locks, row.tokens) = (Some(*from), Some(*locks), Some(*tokens));
@@ -131,15 +131,22 @@ fn note(upgrade: &Upgrade) -> Option<&'static str> {
     )
 }
 
-/// The warning for clients that the upgrade shuts out.
-fn old_clients(upgrade: &Upgrade, connected: Vec<Connected>, dry_run: bool) -> Option<String> {
-    let old =
-        Clients::by_version(connected.into_iter().filter(Connected::refuses_format_5).collect());
-    let old = old.first().filter(|_| upgrade.format >= 5)?.text();
-    let remedy = if dry_run {
-        "upgrade them first, or add --format 4"
-    } else {
-        "they lose their locks and get no new ones, so upgrade them now"
+/// The warning for clients that format 5 shuts out, or for whose sake the server does not get it.
+fn old_clients(
+    upgrade: &Upgrade,
+    connected: Vec<Connected>,
+    asked: Option<u32>,
+    dry_run: bool,
+) -> Option<String> {
+    let old = connected.into_iter().filter(Connected::refuses_format_5).collect();
+    let old = Clients::by_version(old).first()?.text();
+    let remedy = match (upgrade.format, asked, dry_run) {
+        (4, None, _) => {
+            "the server gets format 5 only if you upgrade them first, and repeat this command"
+        }
+        (..5, ..) => return None,
+        (_, _, true) => "upgrade them first, or leave out --format",
+        (_, _, false) => "they lose their locks and get no new ones, so upgrade them now",
     };
     Some(format!("clients that refuse format 5 are connected ({}): {remedy}", old.trim_start()))
 }

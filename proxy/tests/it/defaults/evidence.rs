@@ -357,9 +357,13 @@ async fn format_4_takes_no_evidence_until_an_upgrade_raises_it_beside_a_held_loc
     let (_, status) = it.site.run("cluster status").await;
     assert!(status.contains("run `everlock cluster upgrade`"), "{status}");
     let old_client = client_of_0_10(&it.primary).await;
-    for (flag, advice) in [("--dry-run", "upgrade them first"), ("", "upgrade them now")] {
-        let (code, output) = it.site.run(&format!("cluster upgrade {flag}")).await;
-        assert!(code == 0 && output.contains("upgraded from format 4"), "{output}");
+    for (flags, state, advice) in [
+        ("", "has format 4 already", "repeat this command"),
+        ("--format 5 --dry-run", "would be upgraded from format 4 to 5", "upgrade them first"),
+        ("--format 5", "upgraded from format 4 to 5", "upgrade them now"),
+    ] {
+        let (code, output) = it.site.run(&format!("cluster upgrade {flags}")).await;
+        assert!(code == 0 && output.contains(state), "{output}");
         assert!(output.contains("everlock 0.10.0: 1") && output.contains(advice), "{output}");
     }
     drop(old_client);
