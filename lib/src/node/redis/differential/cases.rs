@@ -4,19 +4,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::main_lock;
+use super::steps::{CLAIM, TestStep};
 use crate::names::OwnerId;
+use crate::node::recovery::RecoveryOp;
+use crate::protocol::healing::rebuild::StoredLock;
+use crate::protocol::locks::job;
 use crate::protocol::op::{ANY_TIME, AcquireMode, Hold, NewLease, Op, Turn};
 use crate::protocol::shared::{Access, PermitNumbers, Take, UPGRADABLE_PERMIT};
-use crate::protocol::stored::{self, RoundId};
+use crate::protocol::stored::{self, Entry, RoundId, StoredOwner};
 use crate::protocol::token::FencingToken;
+use crate::protocol::vote::Blocker;
 
 /// The nodes' time when a case begins, in microseconds.
 pub(super) const START: u64 = 1_800_000_000_000_000;
 const SECOND: Duration = Duration::from_secs(1);
 const PERMIT: Access = Access::Permits { count: 1, total: 5 };
 
-/// The operations of a case, each with the seconds that pass before it.
-pub(super) type Case = Vec<(u64, Op)>;
+/// The steps of a case, each with the seconds that pass before it. The node is in its pause if there is a reclaim, and is
+/// being rebuilt during a request.
+pub(super) type Case = Vec<(u64, TestStep)>;
 
 /// The reading of the clients' token clock at this small position.
 const fn number(position: u64) -> u64 {
@@ -96,6 +102,27 @@ impl Client {
 
     fn copy(self, at: u64, acquired_at: u64) -> Op {
         self.op(|hold| hold.copy(number(at), number(acquired_at), self.lease, false))
+    }
+
+    fn reclaim(self, at: u64) -> Op {
+        self.op(|hold| Op::Reclaim {
+            lock: main_lock(),
+            owner: self.id(),
+            permits: hold.share.cloned(),
+            number: number(at),
+            acquired_at: number(at),
+            lease: self.lease,
+        })
+    }
+
+    fn delete_stale(self, at: u64) -> Op {
+        self.op(|hold| Op::DeleteStale {
+            lock: main_lock(),
+            owner: self.id(),
+            permits: hold.share.cloned(),
+            cutoff: number(at),
+            acquired_at: number(at),
+        })
     }
 
     fn revoke(self, at: u64) -> Op {
@@ -211,13 +238,50 @@ fn long_queue() -> Vec<Op> {
     (1..=20).map(join).chain([Op::CountQueue { lock: main_lock() }]).collect()
 }
 
+/// The second record has the version of the first.
+fn repeated_record() -> Vec<Op> {
+    let (key, version) = (job::record_key(&main_lock()).unwrap(), number(1));
+    let record = Op::RecordRun { key, version, started: version, text: "o".into(), life: SECOND };
+    vec![record.clone(), record]
+}
+
+/// The cutoff is exactly the placeholder's sequence number.
+fn replaced_placeholder(holder: Client) -> Case {
+    let head =
+        Entry::Pinned { number: number(1), since: Blocker::Placeholder.acquired_at() }.head();
+    let value = (head + StoredOwner::PLACEHOLDER).into_bytes();
+    let locks = [(main_lock(), Some(StoredLock { value, lease: SECOND, shares: None }))].into();
+    let store = TestStep::Request(RecoveryOp::Store { claim: CLAIM, locks });
+    vec![(0, store), (0, TestStep::Op(holder.delete_stale(1)))]
+}
+
+fn reclaims() -> [Case; 2] {
+    let (a, highest) = (Client::permit("o", 1), Client::permit("owner#4", 5));
+    let of_more = Client { share: Some((Access::Permits { count: 1, total: 6 }, 5)), ..highest };
+    let reclaim = |after, it: Client, at| (after, TestStep::Op(it.reclaim(at)));
+    [
+        // The reclaim replaces one holder, and spares another that has the last permit which it knows of.
+        vec![reclaim(0, of_more, 1), reclaim(0, Client::permit("o 2", 1), 2), reclaim(0, a, 3)],
+        // The owner's expired entry has another permit, which must leave the index.
+        vec![reclaim(0, a, 1), reclaim(0, highest, 2), reclaim(2, Client::permit("o", 2), 3)],
+    ]
+}
+
 pub(super) fn all() -> Vec<Case> {
-    let at_once = |ops: Vec<Op>| ops.into_iter().map(|op| (0, op)).collect();
+    let at_once =
+        |ops: Vec<Op>| -> Case { ops.into_iter().map(|op| (0, TestStep::Op(op))).collect() };
     let [a, b, c] =
         [("o", 1), ("o 2", 1), ("owner#4", 5)].map(|(of, permit)| Client::permit(of, permit));
     // The entry of `a` expires beside that of `c`.
-    let expired = |last| vec![(0, a.acquire(1)), (0, a.extend(2)), (0, c.acquire(3)), (2, last)];
-    let cases =
-        [revocations(), added_times(), whole_locks(), shared_locks(), vec![long_queue()]].concat();
-    cases.into_iter().map(at_once).chain([a.extend(4), b.copy(4, 4)].map(expired)).collect()
+    let before = at_once(vec![a.acquire(1), a.extend(2), c.acquire(3)]);
+    let expired = |last| [&before[..], &[(2, TestStep::Op(last))]].concat();
+    let others = vec![long_queue(), repeated_record()];
+    let cases = [revocations(), added_times(), whole_locks(), shared_locks(), others].concat();
+    cases
+        .into_iter()
+        .map(at_once)
+        .chain([a.extend(4), b.copy(4, 4), a.release(4)].map(expired))
+        .chain([Client::WHOLE, a].map(replaced_placeholder))
+        .chain(reclaims())
+        .collect()
 }

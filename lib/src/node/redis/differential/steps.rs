@@ -54,7 +54,7 @@ pub(super) const FILLERS: u64 = 1_000;
 const OWNERS: [&str; 4] = ["o", "o 2", "s:*\u{e4}", "owner#4"];
 
 /// The id of the claim in the marker, if that has one.
-const CLAIM: u64 = 7;
+pub(super) const CLAIM: u64 = 7;
 
 #[derive(Clone, Debug)]
 pub(super) enum TestStep {
@@ -328,17 +328,14 @@ impl Steps {
 
     pub(super) fn of_case(case: Case, run_id: &str) -> Self {
         let now = WallTime::from_micros(cases::START);
-        Self {
-            theme: Theme::Anything,
-            has_format_1: false,
-            now,
-            case: Some(case),
-            ..Self::new(0, run_id)
-        }
+        let reclaims =
+            case.iter().any(|(_, step)| matches!(step, TestStep::Op(Op::Reclaim { .. })));
+        let theme = if reclaims { Theme::Reclaims } else { Theme::Anything };
+        Self { theme, has_format_1: false, now, case: Some(case), ..Self::new(0, run_id) }
     }
 
     /// The step of a fixed case at this tick. The first tick writes the marker.
-    fn fixed(&self) -> Option<&(u64, Op)> {
+    fn fixed(&self) -> Option<&(u64, TestStep)> {
         self.case.as_ref()?.get(usize::try_from(self.ticks.saturating_sub(2)).unwrap())
     }
 
@@ -402,8 +399,12 @@ impl Steps {
         if self.ticks == 1 {
             return self.first();
         }
-        if let Some((_, op)) = self.fixed() {
-            return vec![TestStep::Op(op.clone())];
+        match self.fixed().map(|(_, step)| step.clone()) {
+            Some(step @ TestStep::Request(_)) => {
+                return vec![self.begin_rebuild(), step, self.write(self.marker())];
+            }
+            Some(step) => return vec![step],
+            None => {}
         }
         let mut steps = Vec::new();
         match &data.marker {
