@@ -130,14 +130,14 @@ async fn set_and_status_say_that_a_shortened_wait_does_not_apply_yet() {
     let pauses = async || json_of("status", &nodes, 0).await[0]["deployment"]["pauses"].to_string();
     json_of("init --max-lease 10s", &nodes, 0).await;
     let lowered = json_of("set --max-lease 1s", &nodes, 0).await;
-    assert!(lowered["notes"].to_string().contains("shortened"), "{lowered}");
-    assert!(eventually(2 * SOON, || async { !pauses().await.contains("shortened") }).await);
+    assert!(lowered["notes"].to_string().contains("earlier leases"), "{lowered}");
+    assert!(eventually(2 * SOON, || async { !pauses().await.contains("earlier leases") }).await);
 
     let raised = json_of("set --max-lease 7d", &nodes, 0).await;
-    assert!(!raised["notes"].to_string().contains("shortened"), "{raised}");
+    assert!(!raised["notes"].to_string().contains("earlier leases"), "{raised}");
     let set = json_of("set --recovery-wait 1m", &nodes, 0).await;
     for said in [set["notes"].to_string(), pauses().await] {
-        assert!(said.contains("shortened") && said.contains("6days 23h 5"), "{said}");
+        assert!(said.contains("earlier leases") && said.contains("6days 23h 5"), "{said}");
     }
     (0..2).for_each(|node| nodes.restart(node));
     let rows = json_of("status", &nodes, 1).await;

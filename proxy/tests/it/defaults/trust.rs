@@ -114,8 +114,9 @@ async fn init_test_takes_the_pause_only_from_clients_that_accept_that() {
 async fn the_first_error_of_a_bare_url_leads_to_a_lock_with_one_command() {
     let server = RedisServer::start();
     let (code, output) = try_lock(&server.url()).await;
-    assert!(code == UNAVAILABLE && !output.contains("init=test"), "{output}");
-    let command = output.split('`').find_map(|it| it.strip_prefix("everlock ")).unwrap();
+    let (safe, for_tests) = output.split_once("init=test").expect(&output);
+    assert!(code == UNAVAILABLE && for_tests.contains("not safe in production"), "{output}");
+    let command = safe.split('`').find_map(|it| it.strip_prefix("everlock ")).unwrap();
     succeeds(&command.replace('\'', "")).await;
     assert_eq!(try_lock(&server.url()).await.0, 0);
 }
