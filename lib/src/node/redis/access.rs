@@ -95,6 +95,7 @@ impl ServerAccess {
 
 /// The paths of PEM files.
 #[derive(Clone, Default)]
+#[cfg_attr(not(feature = "tls-no-provider"), allow(dead_code, reason = "only TLS reads the files"))]
 pub(crate) struct TlsFiles {
     pub(super) ca: Option<String>,
     pub(super) certificate: Option<String>,
