@@ -28,7 +28,6 @@ use crate::environment::Environment;
 use crate::error::{ConfigError, Error};
 use crate::names::{NodeId, Resource};
 use crate::node::{Checked, Node, RecoveryClient, within};
-use crate::protocol::clocks::SHIFT_ALLOWANCE;
 use crate::protocol::locks::inspect::{self, Seen, ShareHolder};
 use crate::protocol::members::init::Init;
 use crate::protocol::members::layout::group_of;
@@ -369,19 +368,19 @@ impl Group {
         tokens.align_after(now.saturating_since(started), now, median);
     }
 
-    /// Sets the token clock forward if it is behind the times in these answers.
+    /// Corrects the token clock by the times in the answers to a round that began at `started`.
     ///
     /// Acquires align that clock, but an idle client makes none. If its own clock is 0.5 % slow, its first lock after
-    /// ten minutes would be dated 3 s too early, and a minimum hold would end that much too soon.
-    fn catch_up_with(&self, all: Markers<'_>) {
+    /// ten minutes would be dated 3 s too early, and a minimum hold would end that much too soon. If it is
+    /// that fast, its release of another client's lock would take 3 s off the minimum.
+    fn correct_drift(&self, started: Moment, all: Markers<'_>) {
         let voting = all.0.iter().enumerate().filter(|(node, _)| all.votes(*node));
         let times: Vec<_> = voting.filter_map(|(_, it)| Some(it.as_ref()?.time)).collect();
         let (mut tokens, now) = (self.tokens.lock(), self.now());
         if times.len() >= self.quorum()
             && let Some(median) = median(times)
-            && tokens.nodes_time(now).is_some_and(|own| own.plus(SHIFT_ALLOWANCE) < median)
         {
-            tokens.align(now, median);
+            tokens.correct_drift(now.saturating_since(started), now, median);
         }
     }
 
@@ -613,8 +612,9 @@ pub(crate) async fn maintain(group: Weak<Group>) {
         let mut round = std::pin::pin!(async move {
             tokio::time::sleep(SHORTEST_INTERVAL).await;
             let _ = tokio::time::timeout(longest, due.notified()).await;
-            let maintenance = Arc::clone(&group.upgrade()?.maintenance);
-            Some((maintenance.round().await, maintenance))
+            let (started, maintenance) =
+                group.upgrade().map(|it| (it.now(), Arc::clone(&it.maintenance)))?;
+            Some((started, maintenance.round().await, maintenance))
         });
         let round = loop {
             tokio::select! {
@@ -625,10 +625,10 @@ pub(crate) async fn maintain(group: Weak<Group>) {
                 round = &mut round => break round,
             }
         };
-        let Some((markers, maintenance)) = round else { return };
+        let Some((started, markers, maintenance)) = round else { return };
         let all = Markers(&markers);
         if let Some(group) = group.upgrade() {
-            group.catch_up_with(all);
+            group.correct_drift(started, all);
         }
         interval = if all.is_recovering() { RECOVERY_INTERVAL } else { LONGEST_INTERVAL };
         if rebuild.is_terminated() && (0..markers.len()).any(|node| all.can_rebuild(node)) {

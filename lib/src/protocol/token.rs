@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::protocol::clocks::SHIFT_ALLOWANCE;
 use crate::time::{Moment, WallTime, micros};
 
 /// A number that rises with every acquisition of one resource.
@@ -165,11 +166,6 @@ impl TokenClock {
         self.is_aligned.then(|| WallTime::from_micros(self.time(now)))
     }
 
-    /// Sets the clock to the median of the nodes' clocks, which was `median` at `now`.
-    pub(crate) fn align(&mut self, now: Moment, median: WallTime) {
-        self.align_after(Duration::ZERO, now, median);
-    }
-
     /// Sets the clock to the median of the nodes' clocks, which was `median` at some time during a round that `took`
     /// this long until `now`.
     ///
@@ -184,6 +180,16 @@ impl TokenClock {
         // A clock that was far ahead must be set back, or its tokens would be refused for long.
         if self.last > latest.saturating_add(FAR_AHEAD) {
             (self.last, self.floor) = (time, FencingToken::ZERO);
+        }
+    }
+
+    /// Moves an aligned clock into the range that a round allows, if it has drifted out of that. The round `took` this long
+    /// until `now`, and has read the nodes' `median` time. Sequence numbers keep rising.
+    pub(crate) fn correct_drift(&mut self, took: Duration, now: Moment, median: WallTime) {
+        let Some(own) = self.nodes_time(now) else { return };
+        let time = own.clamp(median, median.plus(took));
+        if own.as_micros().abs_diff(time.as_micros()) > micros(SHIFT_ALLOWANCE) {
+            self.offset = time.as_micros().wrapping_sub(micros(now.since_origin()));
         }
     }
 
@@ -224,7 +230,7 @@ mod tests {
         let mut clock = TokenClock::new(NOW, WallTime::from_micros(500_000_000_000));
         assert_eq!(clock.nodes_time(NOW), None);
         assert_eq!(clock.number_of_release(NOW), 500_000_000_000);
-        clock.align(NOW, WALL);
+        clock.align_after(Duration::ZERO, NOW, WALL);
         assert_eq!(clock.floor(), FencingToken::ZERO);
         assert_eq!(clock.nodes_time(NOW), Some(WALL));
         let next = clock.number(NOW);

@@ -278,6 +278,21 @@ async fn the_first_job_of_an_idle_client_with_a_slow_clock_keeps_its_minimum() {
     assert!(rival.acquire("r", once()).await.is_ok());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_release_by_an_idle_client_with_a_fast_clock_keeps_the_minimum() {
+    let (world, holder) = in_format_3(3).await;
+    let fast = Arc::new(TokioClock::drifting(Instant::now(), 5_000));
+    let idle = world.builder().clock(fast).connect().await.unwrap();
+    sleep(10 * MINUTE).await;
+    let grant = holder.acquire("r", once()).await.unwrap();
+    let lock = LockRef::from((grant.resource(), grant.owner())).min_hold(5 * SECOND);
+    idle.release(lock).await.unwrap();
+    sleep(ms(4_900)).await;
+    assert_contended(&holder.acquire("r", once()).await);
+    sleep(ms(200)).await;
+    assert!(holder.acquire("r", once()).await.is_ok());
+}
+
 #[tokio::test]
 async fn a_lock_without_a_guard_refuses_the_minimum_that_it_would_not_keep() {
     let (cluster, client) = real_for_a_crowd(1).await;
