@@ -92,6 +92,8 @@ pub(crate) struct TokenClock {
     floor: FencingToken,
     /// The nodes' median time minus the local clock, in microseconds.
     offset: u64,
+    /// The microseconds that it is known to have gained on the nodes since it was aligned.
+    lead: u64,
     is_aligned: bool,
 }
 
@@ -102,6 +104,7 @@ impl TokenClock {
             last: 0,
             floor: FencingToken::ZERO,
             offset: wall.as_micros().wrapping_sub(micros(now.since_origin())),
+            lead: 0,
             is_aligned: false,
         }
     }
@@ -175,7 +178,7 @@ impl TokenClock {
         let (earliest, latest) = (median.as_micros(), median.plus(took).as_micros());
         let time =
             if took > SHORT_ROUND { self.time(now).clamp(earliest, latest) } else { earliest };
-        self.is_aligned = true;
+        (self.is_aligned, self.lead) = (true, 0);
         self.offset = time.wrapping_sub(micros(now.since_origin()));
         // A clock that was far ahead must be set back, or its tokens would be refused for long.
         if self.last > latest.saturating_add(FAR_AHEAD) {
@@ -183,14 +186,22 @@ impl TokenClock {
         }
     }
 
-    /// Moves an aligned clock into the range that a round allows, if it has drifted out of that. The round `took` this long
-    /// until `now`, and has read the nodes' `median` time. Sequence numbers keep rising.
+    /// Compares an aligned clock with the nodes' `median` time, from a round that `took` this long until `now`. If the
+    /// clock is behind, it is set forward. If it is ahead, only [`Self::time_without_lead`] changes, since setting it
+    /// back would stall the sequence numbers.
     pub(crate) fn correct_drift(&mut self, took: Duration, now: Moment, median: WallTime) {
         let Some(own) = self.nodes_time(now) else { return };
-        let time = own.clamp(median, median.plus(took));
-        if own.as_micros().abs_diff(time.as_micros()) > micros(SHIFT_ALLOWANCE) {
-            self.offset = time.as_micros().wrapping_sub(micros(now.since_origin()));
+        if own.plus(SHIFT_ALLOWANCE) < median {
+            self.align_after(Duration::ZERO, now, median);
+        } else {
+            self.lead =
+                own.as_micros().saturating_sub(median.plus(took + SHIFT_ALLOWANCE).as_micros());
         }
+    }
+
+    /// The nodes' time, less what this clock is known to have gained on them. A minimum hold is computed from it.
+    pub(crate) fn time_without_lead(&self, now: Moment) -> Option<u64> {
+        Some(self.nodes_time(now)?.as_micros().saturating_sub(self.lead))
     }
 
     /// Makes the next sequence numbers higher than the cutoffs that a request may meet, after a round that `took` this

@@ -418,9 +418,9 @@ fn prepare(
         return None;
     }
     if !held.min_hold.is_zero()
-        && let Some(time) = context.group.tokens.lock().nodes_time(context.group.now())
+        && let Some(time) = context.group.tokens.lock().time_without_lead(context.group.now())
     {
-        release.nodes_time = time.as_micros();
+        release.nodes_time = time;
     }
     context.freed_permits.record(held.hold());
     context.healer.copies.cancel(held.hold(), held.follows);
@@ -532,8 +532,8 @@ async fn confirm_release(
 ) -> Result<(), Error> {
     let (present, now) = (context.group.number(), context.group.now());
     let mut release = Release::new(context.group.nodes.len(), bounds, now, present);
-    if let Some(time) = context.group.tokens.lock().nodes_time(now) {
-        release.nodes_time = time.as_micros();
+    if let Some(time) = context.group.tokens.lock().time_without_lead(now) {
+        release.nodes_time = time;
     }
     let mut driver = Driver::new(HoldHost::new(context, held.clone()), release);
     driver.begin_round(now);
