@@ -40,6 +40,14 @@ in_background() {
     set +m
 }
 
+# await_latest COUNT: waits until the steps that were last put in the background have ended.
+await_latest() {
+    local i
+    for ((i = begun - $1; i < begun; i++)); do
+        while kill -0 "${background[i]}" 2>/dev/null; do sleep 1; done
+    done
+}
+
 # Waits for the steps in the background, and prints their output.
 join_background() {
     local i output
