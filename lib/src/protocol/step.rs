@@ -104,20 +104,11 @@ pub(crate) fn began_after(acquired_at: Option<u64>, step: u64) -> bool {
 
 /// The highest sequence number of the owner's values that a release or an extension has left as they were.
 pub(crate) fn newer(replies: &Replies) -> Option<u64> {
-    newer_numbers(replies).max()
-}
-
-/// The highest sequence number that the values of a quorum have reached, if a release has left that many.
-pub(crate) fn newer_on_quorum(replies: &Replies) -> Option<u64> {
-    let reached = |least: &u64| newer_numbers(replies).filter(|number| number >= least).count();
-    newer_numbers(replies).filter(|it| reached(it) >= majority(replies.votes().count())).max()
-}
-
-fn newer_numbers(replies: &Replies) -> impl Iterator<Item = u64> {
-    replies.votes().filter_map(|vote| match vote {
+    let numbers = replies.votes().filter_map(|vote| match vote {
         Some(Vote::Newer { number }) => Some(*number),
         _ => None,
-    })
+    });
+    numbers.max()
 }
 
 /// Whether a quorum has recorded a sequence number, by the replies to

@@ -41,7 +41,7 @@ test("a busy lock is passed on, but never with a uuid that the program has seen"
       passed += Number(token % 64 !== 0);
       if (task === 0) {
         uuids.add({ ...lock }.uuid);
-        await rival.extend({ key: "job", uuid: lock.uuid, lease: LONG });
+        await everlock.extend({ key: "job", uuid: lock.uuid, lease: LONG });
       } else if (task === 1 && ended.length > 0) {
         await assert.rejects(rival.release({ key: "job", uuid: ended.at(-1).uuid }));
       }

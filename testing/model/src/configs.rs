@@ -3,8 +3,7 @@
 use everlock::testing::explored::Kind::{Reader, Whole};
 
 use crate::together::Request::{
-    self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, ReleaseGrant, Renew, Upgrade,
-    Write,
+    self, Downgrade, Extend, Read, Refused, Release, ReleaseByName, Renew, Upgrade, Write,
 };
 use crate::{locks, rebuild, settings, together};
 
@@ -28,12 +27,6 @@ pub fn renewed(config: &mut together::Config) {
 /// The same with a release that is repeated.
 pub fn released_twice(config: &mut together::Config) {
     config.script = &[&[Write], &[Extend], &[Release], &[Release], &[Write]];
-    config.late = 6;
-}
-
-/// Other proxies extend the lock or repeat its acquire, before the client that has the grant releases it.
-pub fn extended_by_name(config: &mut together::Config) {
-    config.script = &[&[Write], &[Extend, Write], &[ReleaseGrant], &[Write]];
     config.late = 6;
 }
 
@@ -81,18 +74,8 @@ pub fn downgrades(config: &mut together::Config) {
 
 /// Eight requests of any kind, with all faults.
 pub fn all_together() -> together::Config {
-    const ANY: &[Request] = &[
-        Write,
-        Read,
-        Refused,
-        Extend,
-        Renew,
-        Upgrade,
-        Downgrade,
-        Release,
-        ReleaseByName,
-        ReleaseGrant,
-    ];
+    const ANY: &[Request] =
+        &[Write, Read, Refused, Extend, Renew, Upgrade, Downgrade, Release, ReleaseByName];
     let mut config = together::Config::default();
     (config.script, config.late) = (&[ANY; 8], 16);
     (config.rebuilds, config.copies, config.sweeps) = (3, true, true);

@@ -50,10 +50,6 @@ rules! {
     release_repeats_everywhere,
     /// A release that may get no response has the sequence number of the last step, and no new one.
     release_names_step,
-    /// The release of a valid grant goes up to a number that a quorum has kept, also beyond its own clock.
-    grant_follows_quorum,
-    /// It does not follow a number that only a minority has shown.
-    grant_ignores_minority,
     /// A quorum records a sequence number that one node has shown, before the owner learns it as its step.
     shown_step_is_recorded,
     /// A quorum confirms a cutoff before any value is deleted.

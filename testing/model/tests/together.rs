@@ -1,8 +1,8 @@
 //! All steps of one owner, through proxies with different clocks.
 
 use everlock_model::configs::{
-    again, all_together, beside_a_rival, conversions, copied, downgrades, extended_by_name,
-    one_attempt, rebuilds, refused, released_twice, renewed,
+    again, all_together, beside_a_rival, conversions, copied, downgrades, one_attempt, rebuilds,
+    refused, released_twice, renewed,
 };
 use everlock_model::named::{LONG, SHORT, keep_promises, named, walked};
 use everlock_model::together::attempt::{self, Before};
@@ -34,7 +34,6 @@ fn with_all_rules_every_promise_is_kept() {
         named("together-again", SHORT, again),
         named("together-renewed", SHORT, renewed),
         named("together-released-twice", SHORT, released_twice),
-        named("together-extended-by-name", SHORT, extended_by_name),
         named("together-refused", SHORT, refused),
         named("together-rebuilds", SHORT, rebuilds),
         named("together-attempt", SHORT, one_attempt),
@@ -103,16 +102,6 @@ fn a_release_with_a_higher_number_must_go_to_all_nodes() {
 #[test]
 fn a_release_without_a_response_must_name_its_step() {
     breaks(again, KEPT, |rules| rules.release_names_step = false);
-}
-
-#[test]
-fn the_release_of_a_grant_must_follow_an_extension_whose_clock_is_ahead() {
-    breaks(extended_by_name, FREE, |rules| rules.grant_follows_quorum = false);
-}
-
-#[test]
-fn the_release_of_a_grant_must_not_follow_a_minority() {
-    breaks(extended_by_name, KEPT, |rules| rules.grant_ignores_minority = false);
 }
 
 #[test]

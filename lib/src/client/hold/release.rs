@@ -456,7 +456,6 @@ async fn release_key(
     let bounds = held.bounds(started, present);
     let (mut driver, after_release) = {
         let mut release = Release::new(context.group.nodes.len(), bounds, started, present);
-        release.valid_until = held.validity().map(Validity::until);
         let Some(after_release) = prepare(context, &held, &mut release, bounds.first) else {
             return Err(Error::NotHeld { report: Report::default() });
         };

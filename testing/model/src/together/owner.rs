@@ -1,6 +1,6 @@
 //! The owner's requests, as its proxies execute them.
 
-use everlock::testing::explored::{Ask, Grant, Kind, Next, Order, Value, Verb, Wish};
+use everlock::testing::explored::{Ask, Kind, Next, Order, Value, Verb, Wish};
 
 use super::Config;
 use super::machines::LastRound;
@@ -30,7 +30,6 @@ impl Config {
                 holds.or(state.downgrades).is_some_and(|kind| kind != Kind::Reader)
             }
             (Request::Release | Request::ReleaseByName, _) => state.owes != 0,
-            (Request::ReleaseGrant, holds) => holds.is_some_and(|kind| state.owes == bit(kind)),
         };
         let next = self.script.get(usize::from(state.requests)).copied().unwrap_or_default();
         for &request in next.iter().filter(is_allowed) {
@@ -40,8 +39,7 @@ impl Config {
                 // At first, all nodes are alike, and so are the proxies.
                 let is_first = state.requests == 0 && !state.rival_has_tried;
                 let is_new = !is_first || (on + 1).is_power_of_two() && clock == Clock::Ahead;
-                let fits = request != Request::ReleaseGrant || clock == Clock::Behind;
-                if is_new && fits && state.is_clear(clock.proxy(), on) {
+                if is_new && state.is_clear(clock.proxy(), on) {
                     actions.push(Action::Ask { request, clock, on });
                 }
             }
@@ -112,7 +110,6 @@ impl Config {
             Request::ReleaseByName => {
                 is_quorum(on).then(|| self.release_by_name(state, clock, on))??;
             }
-            Request::ReleaseGrant => self.release_grant(state, state.holds?, clock, on),
         }
         Some(())
     }
@@ -173,10 +170,6 @@ impl Config {
         state.owes =
             if follows.is_some() { state.owes & !state.holds.map_or(0, bit) } else { state.owes }
                 | bit(kind);
-        let may_release_grant = self.script.iter().any(|it| it.contains(&Request::ReleaseGrant));
-        if may_release_grant && state.holds != Some(kind) {
-            state.grant = number;
-        }
         (state.holds, state.step, state.confirmed) = (Some(kind), number, granted);
         state.lacks_step &= kind != Kind::Reader;
         state.may_be_stray |= request > 1 && on != ALL;
@@ -207,7 +200,7 @@ impl Config {
     }
 
     fn extend(&self, state: &mut State, (kind, step): (Kind, Option<u8>), clock: Clock, on: Set) {
-        let wish = Wish { releases: false, kind, step, grant: None, clock: state.read(clock) };
+        let wish = Wish { releases: false, kind, step, clock: state.read(clock) };
         let (end, extended) = self.run(state, (clock.proxy(), on), wish);
         let since = self.values(state, extended, kind).iter().map(|value| value.since).min();
         if let (Next::Step(number), Some(since)) = (end, since) {
@@ -233,7 +226,6 @@ impl Config {
                 releases: true,
                 kind,
                 step: Some(if asks { 0 } else { up_to }),
-                grant: None,
                 clock: up_to,
             };
             match self.run(state, to, wish).0 {
@@ -245,28 +237,13 @@ impl Config {
         }
     }
 
-    /// It must end the lock if all earlier requests have got a response, and a quorum that has confirmed the last one
-    /// answers.
-    fn release_grant(&self, state: &mut State, kind: Kind, clock: Clock, on: Set) {
-        let must_end = state.unanswered == 0 && is_quorum(on & state.confirmed);
-        let grant = Grant { number: state.grant, is_valid: self.rules.grant_follows_quorum };
-        let grant = self.rules.grant_ignores_minority.then_some(grant);
-        let wish = Wish { releases: true, kind, step: None, grant, clock: state.read(clock) };
-        (state.holds, state.confirmed, state.grant) = (None, 0, 0);
-        self.run(state, (clock.proxy(), on), wish);
-        if must_end {
-            state.owes = 0;
-        }
-    }
-
     /// `None` if it fails. The owner must not use its id again then.
     fn release_by_name(&self, state: &mut State, clock: Clock, on: Set) -> Option<()> {
         let (owes, to, clock) = (state.owes, (clock.proxy(), on), state.read(clock));
         (state.holds, state.owes, state.confirmed) = (None, 0, 0);
         let mut kinds = Kind::ALL.into_iter().filter(|kind| owes & bit(*kind) != 0);
         let ends = |kind| {
-            self.run(state, to, Wish { releases: true, kind, step: None, grant: None, clock }).0
-                == Next::Ended
+            self.run(state, to, Wish { releases: true, kind, step: None, clock }).0 == Next::Ended
         };
         kinds.all(ends).then_some(())
     }

@@ -42,9 +42,6 @@ pub enum Request {
     Release,
     /// Releases it by the owner id alone. This request always gets its response.
     ReleaseByName,
-    /// The client that has the grant releases it within the validity. It knows of no later request, and its clock is
-    /// behind. With a clock that is ahead, it acts like a release by name.
-    ReleaseGrant,
 }
 
 /// The reading of a clock. Each is that of another proxy.
@@ -128,8 +125,6 @@ pub struct State {
     /// The kinds that it must release, a bit each.
     pub(super) owes: u8,
     pub(super) step: u8,
-    /// The sequence number of the grant, if the script may release that.
-    pub(super) grant: u8,
     /// Whether a downgrade without a response may have left a reader, whose step the owner must ask for.
     pub(super) lacks_step: bool,
     /// The nodes that have confirmed that step. The leases on the others may end first.

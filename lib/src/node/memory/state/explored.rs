@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::attempt::{Ask, Attempt, Happening, Stage};
-pub use self::proxy::{Answer, Aside, Grant, Next, Proxy, Wish};
+pub use self::proxy::{Answer, Aside, Next, Proxy, Wish};
 use super::NodeState;
 use crate::names::{OwnerId, Resource};
 use crate::protocol::clocks::ClockRecord;

@@ -29,7 +29,7 @@ use crate::protocol::healing::{
 use crate::protocol::machine::{Late, Machine, RoundWait, Route, Work};
 use crate::protocol::op::{Hold, Op};
 use crate::protocol::quorum::{Counts, HoldOutcome, Keep, Replies, unless_not_a_lock};
-use crate::protocol::step::{Sighting, UNKNOWN, is_recorded, newer, newer_on_quorum};
+use crate::protocol::step::{Sighting, UNKNOWN, is_recorded, newer};
 use crate::protocol::stored::whole_millis;
 use crate::protocol::vote::{Blocker, FaultKind, Vote, majority};
 use crate::time::Moment;
@@ -97,9 +97,6 @@ pub(crate) struct Release {
     pub(crate) publish: bool,
     /// Whether the client has a queue for the lock, which must also learn that nobody has subscribed.
     pub(crate) has_queue: bool,
-    /// The end of the grant's validity, if this is its first release. Until then, the first round may show
-    /// [another client's extension](Self::extension_by_name).
-    pub(crate) valid_until: Option<Moment>,
     /// The rounds of step 2 so far, and the sequence number, the start and the replies of the last one.
     rounds: u32,
     up_to: u64,
@@ -131,7 +128,6 @@ impl Release {
             nodes_time: present,
             publish: bounds.first != UNKNOWN,
             has_queue: false,
-            valid_until: None,
             rounds: 0,
             up_to: bounds.first,
             sent: now,
@@ -227,18 +223,12 @@ impl Release {
     }
 
     /// Chooses between steps 3, 4 and 5, and the end.
-    fn after_deletion(
-        &mut self,
-        client: &impl HolderView,
-        replies: Replies,
-        now: Moment,
-    ) -> Option<Outcome> {
+    fn after_deletion(&mut self, client: &impl HolderView, replies: Replies) -> Option<Outcome> {
         self.first_acquired_at =
             deleted_acquired_at(&replies).flatten().chain(self.first_acquired_at).min();
         let newer = newer(&replies);
         self.deletion = replies;
-        if let Some(number) =
-            self.bounds.next(self.up_to, newer).or_else(|| self.extension_by_name(now))
+        if let Some(number) = self.bounds.next(self.up_to, newer)
             && self.rounds < MAX_ROUNDS
         {
             return self.catch_up(number);
@@ -259,17 +249,6 @@ impl Release {
             // There is no outcome if a late deletion has made an earlier denial uncertain. Step 5 then decides.
             (None, _) => self.check_denial(client, outcome.unwrap_or(HoldOutcome::NotHeld)),
         }
-    }
-
-    /// Step 3: the sequence number of an extension by another client, whose clock is ahead of this one's.
-    ///
-    /// It must not be that of the owner's next acquisition. So only the first round counts, which no later acquire of
-    /// this client overtakes, and only within the validity. A quorum must have the number, because each later acquire
-    /// then gets a higher one.
-    fn extension_by_name(&self, now: Moment) -> Option<u64> {
-        let is_in_time = self.rounds == 1 && self.valid_until.is_some_and(|end| now < end);
-        let number = newer_on_quorum(&self.deletion).filter(|_| is_in_time)?;
-        Some(number.max(self.bounds.at_once))
     }
 
     /// Step 3: all nodes get the higher sequence number. Those that had no key may get a late acquire or copy.
@@ -434,9 +413,9 @@ impl<C: HolderView> Machine<C> for Release {
         None
     }
 
-    fn end_round(&mut self, client: &C, replies: Replies, now: Moment) -> Option<Outcome> {
+    fn end_round(&mut self, client: &C, replies: Replies, _: Moment) -> Option<Outcome> {
         match replace(&mut self.state, State::Ended) {
-            State::Deleting | State::Lingering => self.after_deletion(client, replies, now),
+            State::Deleting | State::Lingering => self.after_deletion(client, replies),
             State::Inspecting => self.after_inspection(client, replies),
             State::FindingEmptied(later) => self.follow(client, &later.verdict(Some(&replies))),
             State::RecordingStep { step, is_held } if is_recorded(&replies) => Some(if is_held {
@@ -519,8 +498,8 @@ const MOST_AHEAD: u64 = 100_000;
 ///
 /// They decide up to which number the release deletes its owner's values.
 ///
-/// Invariant: a release never goes beyond the step or the expired grant that it names. Any other release goes only as
-/// far as its own clock and the sequence numbers that nodes have shown it.
+/// Invariant: a release never goes beyond the step or the grant that it names. A release that names only the owner id
+/// goes only as far as its own clock and the sequence numbers that nodes have shown it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     /// The sequence number of its first round.

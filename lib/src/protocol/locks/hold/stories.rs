@@ -136,37 +136,6 @@ fn a_release_tells_its_caller_the_step_of_a_lost_extension() {
     assert!(matches!(tell(&mut release(Some(5)), story), release::Outcome::Outdated(8)));
 }
 
-/// The release of a grant with the sequence number 5.
-fn release_of_grant() -> Scripted<Release, ScriptedHolder> {
-    let mut release = Release::new(3, Bounds::of_grant(5, 10), Moment::default(), 10);
-    release.valid_until = Some(Moment::default() + LEASE);
-    Scripted::new(release, caller(3, None))
-}
-
-#[test]
-fn a_valid_grant_is_released_after_an_extension_whose_clock_is_ahead() {
-    for first in
-        ["newer 12, newer 12, silent", "newer 12, deleted, newer 12", "newer 14, newer 12, silent"]
-    {
-        let story =
-            format!("release up to 5: {first}\nrelease up to 12: deleted, deleted, deleted");
-        assert_eq!(released(&mut release_of_grant(), &story), Ok(None));
-    }
-}
-
-#[test]
-fn the_release_of_a_grant_spares_what_may_be_the_next_acquisition() {
-    let mut expired = release_of_grant();
-    expired.now = Moment::default() + LEASE;
-    assert!(released(&mut expired, "release up to 5: newer 12, newer 12, newer 12").is_err());
-    let on_a_minority = "release up to 5: deleted, newer 12, deleted";
-    assert_eq!(released(&mut release_of_grant(), on_a_minority), Ok(None));
-    let in_a_later_round = "
-        release up to 5: newer 12, newer 12, newer 12
-        release up to 12: newer 14, newer 14, newer 14";
-    assert!(released(&mut release_of_grant(), in_a_later_round).is_err());
-}
-
 /// An aborted downgrade has reached the nodes late.
 #[test]
 fn a_later_value_on_a_minority_denies_no_release() {

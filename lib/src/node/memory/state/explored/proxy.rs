@@ -41,19 +41,8 @@ pub struct Wish {
     pub kind: Kind,
     /// The step that it names. With zero, it only asks for the present one.
     pub step: Option<u8>,
-    /// The grant that it releases, if its client has one.
-    pub grant: Option<Grant>,
     /// The proxy's token clock.
     pub clock: u8,
-}
-
-/// What the client that has acquired a lock knows of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Grant {
-    /// Its sequence number.
-    pub number: u8,
-    /// Whether it is still valid when the nodes reply.
-    pub is_valid: bool,
 }
 
 /// What a proxy does after a round.
@@ -95,7 +84,7 @@ const fn failed(why: HoldOutcome) -> Next {
 
 impl Proxy {
     /// Begins the first round.
-    pub fn new(Wish { releases, kind, step, grant, clock }: Wish) -> Self {
+    pub fn new(Wish { releases, kind, step, clock }: Wish) -> Self {
         let (step, number, owner) = (
             step.map(|step| if step == 0 { UNKNOWN } else { micros(step) }),
             micros(clock),
@@ -111,13 +100,9 @@ impl Proxy {
             number,
         };
         let run = if releases {
-            let bounds = match (grant, step) {
-                (Some(grant), _) => Bounds::of_grant(micros(grant.number), number),
-                (None, Some(step)) => Bounds::of_step(step, number),
-                (None, None) => Bounds::by_owner(number),
-            };
-            let mut machine = Release::new(3, bounds, Moment::default(), number);
-            machine.valid_until = grant.filter(|it| it.is_valid).map(|_| Moment::default() + LEASE);
+            let bounds =
+                step.map_or(Bounds::by_owner(number), |step| Bounds::of_step(step, number));
+            let machine = Release::new(3, bounds, Moment::default(), number);
             Run::Release(Scripted::new(machine, caller).into())
         } else {
             let machine = Extend::new(step, NewLease::AtLeast(LEASE), 0, Drift::default());
