@@ -157,12 +157,13 @@ impl Cluster {
     /// after a crash. If the future is dropped, the next call continues.
     ///
     /// While a client of 0.10.0 is connected, a single server gets only format 4, so that this client keeps its locks.
+    /// So does a server that refuses `CLIENT LIST`, since it may have such a client.
     ///
     /// It fails without upgrading any node if no quorum can be upgraded, or if a node has a newer format.
     /// Otherwise a minority may be left: see [`Upgrade::is_complete`]. The nodes' user needs the permissions
     /// `SCAN` and `ZSCAN`.
     pub async fn upgrade(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to(initialising::default_format(self).await).await
+        self.upgrade_to(self.upgrade_format().await).await
     }
 
     /// Like [`Cluster::upgrade`], to this format: 3, or up to 5 for a single node. A later format stays.
@@ -180,7 +181,7 @@ impl Cluster {
     /// Returns what [`Cluster::upgrade`] would do now, and upgrades nothing. Like each client, this guards nodes
     /// of the current format that may have lost data.
     pub async fn upgrade_dry_run(&self) -> Result<Upgrade, ConfigError> {
-        self.upgrade_to_dry_run(initialising::default_format(self).await).await
+        self.upgrade_to_dry_run(self.upgrade_format().await).await
     }
 
     /// Like [`Cluster::upgrade_dry_run`], for [`Cluster::upgrade_to`].
@@ -251,6 +252,21 @@ impl Cluster {
     /// The highest format that these nodes can have.
     const fn highest_format(&self) -> u32 {
         if self.is_single_server { NEWEST_FORMAT } else { FORMAT }
+    }
+
+    /// The highest format that no connected client refuses. `None` if the only server does not show its clients.
+    async fn format_for_clients(&self) -> Option<u32> {
+        if !self.is_single_server {
+            return Some(FORMAT);
+        }
+        let asked = async { self.nodes()[0].server().await.ok()??.has_client_of_format_4().await };
+        let has_old_client = tokio::time::timeout(STEP_TIMEOUT, asked).await.ok()??;
+        Some(if has_old_client { 4 } else { NEWEST_FORMAT })
+    }
+
+    /// An upgrade can't be undone, and would end the locks of a client that it does not see.
+    async fn upgrade_format(&self) -> u32 {
+        self.format_for_clients().await.unwrap_or(4)
     }
 
     fn check_format(&self, format: u32) -> Result<(), ConfigError> {

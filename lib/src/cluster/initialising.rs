@@ -182,14 +182,6 @@ async fn may_have_evicted_marker(group: &Cluster, markers: &[Option<Marked>]) ->
     statistics.any(|it| !it.is_allowed) && group.cache_policy().await.is_some()
 }
 
-/// The highest format that no connected client refuses. The server may be one that has just lost its data.
-pub(super) async fn default_format(group: &Cluster) -> u32 {
-    let asked = async { group.nodes()[0].server().await.ok()??.has_client_of_format_4().await };
-    let is_refused =
-        group.is_single_server && tokio::time::timeout(STEP_TIMEOUT, asked).await == Ok(Some(true));
-    if is_refused { 4 } else { group.highest_format() }
-}
-
 /// Activates the nodes that still have these nonces. Returns the changes that can be repeated for that.
 async fn activate(
     group: &Cluster,
@@ -208,7 +200,8 @@ async fn activate(
     let now = markers.iter().flatten().map(|marked| marked.time).max().unwrap_or_default();
     let format = match options.format {
         Some(format) => format,
-        None => default_format(group).await,
+        // The server may be one that has just lost its data, and still has its clients.
+        None => group.format_for_clients().await.unwrap_or(group.highest_format()),
     };
     let new = ClusterSettings { records_pauses: format == 5, ..new };
     let settings = match format {

@@ -19,13 +19,16 @@ use crate::identity::{Store, reindex};
 use crate::settings::{NodeAccess, shown};
 use crate::terminal::output::{JsonArg, Result, is_json, print_stderr};
 
+const HIDDEN_CLIENTS: &str = "the server has not shown its clients, and one of 0.10.0 would lose its locks in \
+    format 5: allow CLIENT LIST for this user, or give `--format 5` if no such client is left";
+
 #[derive(Args)]
 pub(in crate::command) struct UpgradeArgs {
     #[command(flatten)]
     nodes: NodeAccess,
     /// The format to upgrade to. With 4, holders outlive most restarts of a single server. With 5,
     /// they also outlive planned failovers, but clients of 0.10.0 refuse the server
-    /// [default: 3 for several servers; for one, 5, or 4 while a client of 0.10.0 is connected]
+    /// [default: 3 for several servers; for one, 5, or 4 if a client of 0.10.0 may be connected]
     #[arg(long, value_name = "N")]
     format: Option<u32>,
     /// Show what the upgrade would do, and upgrade nothing
@@ -127,7 +130,8 @@ fn reason(fault: &Fault) -> String {
 /// What the operator of a single server must know about the later formats.
 fn note(upgrade: &Upgrade) -> Option<&'static str> {
     (upgrade.nodes.len() == 1 && upgrade.format < 5).then_some(
-        "with `--format 5`, holders keep their locks through most restarts and planned failovers",
+        "once no client of 0.10.0 is left, `--format 5` lets holders keep their locks through most restarts and \
+         planned failovers",
     )
 }
 
@@ -139,7 +143,9 @@ fn old_clients(
     dry_run: bool,
 ) -> Option<String> {
     let old = connected.into_iter().filter(Connected::refuses_format_5).collect();
-    let old = Clients::by_version(old).first()?.text();
+    let Some(old) = Clients::by_version(old).first().map(Clients::text) else {
+        return (upgrade.format == 4 && asked.is_none()).then(|| HIDDEN_CLIENTS.to_owned());
+    };
     let remedy = match (upgrade.format, asked, dry_run) {
         (4, None, _) => {
             "the server gets format 5 only if you upgrade them first, and repeat this command"
