@@ -2,8 +2,9 @@
 // They are killed when the test process ends.
 
 import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
-import { type AddressInfo, createServer } from "node:net";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -191,13 +192,21 @@ async function end(process: ChildProcess, signal: NodeJS.Signals): Promise<void>
   children.delete(process);
 }
 
-// Different free ports.
+// Different free ports. They are below those that the system assigns, which the proxy of another test may get before
+// Redis has started.
 async function freePorts(count: number): Promise<number[]> {
-  const servers = Array.from({ length: count }, () => createServer());
-  await Promise.all(servers.map((server) => new Promise<void>((done) => server.listen(0, "127.0.0.1", done))));
-  const ports = servers.map((server) => (server.address() as AddressInfo).port);
-  await Promise.all(servers.map((server) => new Promise((done) => server.close(done))));
-  return ports;
+  const ports = new Set<number>();
+  while (ports.size < count) {
+    const port = randomInt(20_000, 32_768);
+    const server = createServer();
+    const isUnused = await new Promise<boolean>((done) => {
+      server.once("error", () => done(false)).listen(port, "127.0.0.1", () => server.close(() => done(true)));
+    });
+    if (isUnused) {
+      ports.add(port);
+    }
+  }
+  return [...ports];
 }
 
 // Waits for a condition.
