@@ -270,7 +270,8 @@ def upgrading(t: Terminal) -> None:
     t.run(block("upgrading/1", OWN_PORT), "OK")
     t.export(EVERLOCK_NODES="redis://everlock:secret@127.0.0.1:6379")
     t.follow("upgrading/2")
-    assert json.loads(t.run("everlock cluster status --json"))[0]["format"] == 5
+    # This user may not list the clients, so the server gets the same format as with 0.10.0.
+    assert json.loads(t.run("everlock cluster status --json"))[0]["format"] == 4
     t.run(WORKS, "it works")
 
 
