@@ -376,19 +376,21 @@ async fn format_4_takes_no_evidence_until_an_upgrade_raises_it_beside_a_held_loc
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_that_cannot_see_the_clients_gives_format_5_only_on_request() {
-    let server = RedisServer::start();
-    let site = Site::named(std::slice::from_ref(&server), USUAL_LEASE);
-    site.init("--new --format 4").await;
-    server.command(&["ACL", "SETUSER", "default", "-client", "+client|id", "+client|kill"]);
-    for (flags, state, warns) in [
-        ("", "has format 4 already", true),
-        ("--format 5", "upgraded from format 4 to 5", false),
-        ("", "has format 5 already", false),
-    ] {
-        let (code, output) = site.run(&format!("cluster upgrade {flags}")).await;
-        assert!(code == 0 && output.contains(state), "{output}");
-        assert_eq!(output.contains("allow CLIENT LIST"), warns, "{output}");
+async fn an_upgrade_that_cannot_see_the_clients_keeps_format_4_until_its_advice_is_followed() {
+    for (permission, cure) in [("+client|list", ""), ("+ping", "--format 5")] {
+        let server = RedisServer::start();
+        let site = Site::named(std::slice::from_ref(&server), USUAL_LEASE);
+        let upgrade = async |flags: &str, state: &str, warns: bool| {
+            let (code, output) = site.run(&format!("cluster upgrade {flags}")).await;
+            assert!(code == 0 && output.contains(state), "{output}");
+            assert_eq!(output.contains("allow CLIENT LIST"), warns, "{output}");
+        };
+        site.init("--new --format 4").await;
+        server.command(&["ACL", "SETUSER", "default", "-client", "+client|id", "+client|kill"]);
+        upgrade("", "has format 4 already", true).await;
+        server.command(&["ACL", "SETUSER", "default", permission]);
+        upgrade(cure, "upgraded from format 4 to 5", false).await;
+        upgrade("", "has format 5 already", false).await;
     }
 }
 
